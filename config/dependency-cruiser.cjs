@@ -1,24 +1,27 @@
-// The floors of the house, top to bottom; a layer may import only from floors below it.
-const FLOORS = [
-  ['cli', 'sdk', 'api', 'cluster', 'compat', 'dashboard', 'index.ts'],
+/** Pure rules: they take everything they need as parameters. */
+const RULES = ['market', 'verification/rules', 'billing/ledger', 'kernel']
+
+/** Top to bottom. A directory imports only from its own layer and those below. */
+const LAYERS = [
+  ['cli', 'sdk', 'server/api', 'cluster', 'compat', 'dashboard', 'index.ts'],
   ['node'],
-  ['service'],
-  ['coordinator', 'worker'],
-  ['market', 'verification', 'ledger', 'kernel'],
-  ['network', 'execution', 'images', 'storage', 'engines', 'sources', 'hardware', 'blocks'],
+  ['server/service'],
+  ['coordinator', 'worker', 'verification/(?!rules/)[^/]+', 'billing/(?!ledger/)[^/]+'],
+  RULES,
+  ['network', 'runtime', 'storage', 'data'],
   ['protocol', 'fs'],
-  ['util'],
+  ['limits', 'util'],
   ['model']
 ]
 
 const pathOf = names => `^src/(${names.join('|')})(/|$)`
 
-const upward = FLOORS.slice(1).map((floor, i) => ({
-  name: `no-import-upward-from-${floor[0]}`,
+const upward = LAYERS.slice(1).map((layer, i) => ({
+  name: `no-import-upward-from-${layer[0]}`,
   severity: 'error',
-  comment: `${floor.join(', ')} may not import from a floor above`,
-  from: { path: pathOf(floor) },
-  to: { path: pathOf(FLOORS.slice(0, i + 1).flat()) }
+  comment: `${layer.join(', ')} may not import from a layer above`,
+  from: { path: pathOf(layer) },
+  to: { path: pathOf(LAYERS.slice(0, i + 1).flat()) }
 }))
 
 /** @type {import('dependency-cruiser').IConfiguration} */
@@ -29,21 +32,18 @@ module.exports = {
       name: 'rules-stay-pure',
       severity: 'error',
       comment: 'rules take what they need as parameters: they import the model, messages and each other, nothing else',
-      from: { path: pathOf(['market', 'verification', 'ledger', 'kernel']) },
-      to: {
-        path: '^src/',
-        pathNot: pathOf(['model', 'util', 'protocol', 'market', 'verification', 'ledger', 'kernel'])
-      }
+      from: { path: pathOf(RULES) },
+      to: { path: '^src/', pathNot: pathOf(['model', 'util', 'limits', 'protocol', ...RULES]) }
     },
     {
-      name: 'page-runs-in-browsers',
+      name: 'dashboard-runs-in-browsers',
       severity: 'error',
-      comment: 'of the program the page takes types only, and words of the model',
+      comment: 'the dashboard imports the model, and only types from the rest',
       from: { path: '^src/dashboard/' },
       to: { path: '^src/', pathNot: '^src/(dashboard|model)/', dependencyTypesNot: ['type-only'] }
     },
     {
-      name: 'no-circles',
+      name: 'no-cycles',
       severity: 'error',
       from: {},
       to: { circular: true, viaOnly: { dependencyTypesNot: ['type-only'] } }
@@ -58,11 +58,11 @@ module.exports = {
           '^src/cli/main\\.ts$',
           '^src/dashboard/main\\.tsx$',
           '^src/index\\.ts$',
-          '^src/blocks/params-process\\.ts$',
-          '^src/engines/process/main\\.ts$',
-          '^src/execution/runner/',
-          '^src/engines/programs/',
-          '^src/hardware/speed-process\\.ts$',
+          '^src/data/blocks/params-process\\.ts$',
+          '^src/data/engines/process/main\\.ts$',
+          '^src/runtime/runner/',
+          '^src/data/engines/programs/',
+          '^src/runtime/hardware/speed-process\\.ts$',
           '^src/network/polyfill\\.ts$'
         ]
       },

@@ -12,7 +12,7 @@ import { fastSpreads } from './spreads.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
-/** Parts of engines that are installed only where they are wanted, see src/engines/parts.ts. */
+/** Parts of engines that are installed only where they are wanted, see src/data/engines/parts.ts. */
 const OPTIONAL = ['@duckdb/node-api', 'sharp']
 const { dependencies } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8'))
 const outside = [...Object.keys(dependencies), ...OPTIONAL]
@@ -28,17 +28,17 @@ const PROGRAM = { 'cli/main': 'src/cli/main.ts', 'cli/code-cache': 'src/cli/code
 const COMMANDS = { 'cli/program': 'src/cli/program.ts' }
 /** Each runs in a sandbox, as a process, or beside what it measures: it shares no file with the program. */
 const PROCESSES = {
-  'blocks/params-process': 'src/blocks/params-process.ts',
-  'engines/process/main': 'src/engines/process/main.ts',
+  'blocks/params-process': 'src/data/blocks/params-process.ts',
+  'engines/process/main': 'src/data/engines/process/main.ts',
   ...Object.fromEntries(
     ['languages', 'media', 'pictures', 'records', 'tables'].map(name => [
       `engines/programs/${name}`,
-      `src/engines/programs/${name}.ts`
+      `src/data/engines/programs/${name}.ts`
     ])
   ),
-  'execution/runner/python-runner': 'src/execution/runner/python-runner.ts',
-  'execution/runner/wasm-runner': 'src/execution/runner/wasm-runner.ts',
-  'hardware/speed-process': 'src/hardware/speed-process.ts'
+  'execution/runner/python-runner': 'src/runtime/runner/python-runner.ts',
+  'execution/runner/wasm-runner': 'src/runtime/runner/wasm-runner.ts',
+  'hardware/speed-process': 'src/runtime/hardware/speed-process.ts'
 }
 
 /** Files that a node serves as they are. */
@@ -49,7 +49,7 @@ const chunks = (await Promise.all(builds.map(build))).flat()
 const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
 await copyPages()
-await copyFile(join(root, 'src/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
+await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(

@@ -4,7 +4,7 @@ import Table from 'cli-table3'
 import picocolors from 'picocolors'
 import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
 import { shortened } from '../model/reasons.ts'
-import { saveNamed } from '../util/files/replace-file.ts'
+import { saveNamed } from '../fs/replace-file.ts'
 import { withoutControls } from '../util/terminal-text.ts'
 
 export type Format = 'table' | 'json'

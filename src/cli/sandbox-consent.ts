@@ -1,6 +1,6 @@
 import { Option } from 'commander'
 import { runsUnsandboxed } from '../cluster/own-machine.ts'
-import { sandboxProblem } from '../execution/sandbox/isolation.ts'
+import { sandboxProblem } from '../runtime/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { say } from './output.ts'
 
@@ -24,7 +24,7 @@ export async function decideUnsandboxed({ allowProcessIsolation }: SandboxFlags)
   if (problem === undefined) return false
   const message = `this machine cannot sandbox apps: ${problem.cause}`
   const isAllowed = allowProcessIsolation === true || runsUnsandboxed()
-  const { findSocket } = await import('../execution/containers/engine.ts')
+  const { findSocket } = await import('../runtime/containers/engine.ts')
   const { saysYes } = await import('./consent.ts')
   const hasEngine = findSocket() !== undefined
   // otherwise the error below says it

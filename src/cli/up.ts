@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../api/client/connect.ts'
+import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
   placeHere,

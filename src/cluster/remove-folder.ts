@@ -2,10 +2,10 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { processesOf, processWords } from '../execution/processes.ts'
+import { processesOf, processWords } from '../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
-import { removeTree } from '../util/files/remove-tree.ts'
+import { removeTree } from '../fs/remove-tree.ts'
 import { stopNodeProcess } from './node-process.ts'
 
 /** They end soon: their work is not needed. */
@@ -53,7 +53,7 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
 async function removeContainers(dir: string): Promise<string | undefined> {
   const names = await readdir(dir).catch((): string[] => [])
   if (!names.some(name => existsSync(join(dir, name, 'containers')))) return undefined
-  const { abortable, connectEngine, findSocket, removeLeftovers } = await import('../execution/containers/engine.ts')
+  const { abortable, connectEngine, findSocket, removeLeftovers } = await import('../runtime/containers/engine.ts')
   const socket = findSocket()
   if (socket === undefined) return undefined
   const within = deadline(ENGINE_MS)

@@ -4,23 +4,29 @@ import type { CoordinatorEvent } from './events.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
-import { findMoney } from './payment/agreements.ts'
-import { linkWorker, topUp } from './payment/funds.ts'
-import { limitUser } from './payment/monthly-limit.ts'
-import { chaseReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from './payment/receipts.ts'
-import { settleDue, settleWorker } from './payment/settlement.ts'
-import { adoptReceipts, checkpointWhenDue, compareReceipts, onRejected, requestCheckpoint } from './payment/takeover.ts'
+import { findMoney } from '../billing/coordinator/agreements.ts'
+import { linkWorker, topUp } from '../billing/coordinator/funds.ts'
+import { limitUser } from '../billing/coordinator/monthly-limit.ts'
+import { chaseReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from '../billing/coordinator/receipts.ts'
+import { settleDue, settleWorker } from '../billing/coordinator/settlement.ts'
+import {
+  adoptReceipts,
+  checkpointWhenDue,
+  compareReceipts,
+  onRejected,
+  requestCheckpoint
+} from '../billing/coordinator/takeover.ts'
 import { removeJob, tidyWhenDue } from './removal.ts'
 import { recordLoad } from './reports/machine-load.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
-import { leaveSlowClasses } from './scheduling/class-changes.ts'
-import { leaseExtraRun } from './scheduling/extra-runs.ts'
+import { leaveSlowClasses } from '../verification/collusion/class-changes.ts'
+import { leaseExtraRun } from '../verification/collusion/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
-import { noteUndecided } from './scheduling/credit.ts'
+import { noteUndecided } from '../verification/collusion/credit.ts'
 import { countLeftovers } from './scheduling/leftovers.ts'
-import { countHosts } from './scheduling/missing-hosts.ts'
+import { countHosts } from '../verification/collusion/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
   dismiss,
@@ -38,14 +44,19 @@ import type { Job } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { keepTaskLog } from './task-logs.ts'
 import type { Turn } from './turn.ts'
-import { auditBatches, dropOverdueResults, onResultsStored, reviewWaitingChunks } from './verification/apply.ts'
-import { onResultsHeld } from './verification/awaited-files.ts'
-import { onTaskFailed } from './verification/failures.ts'
-import { onPaidRead, readDoubtedChunks } from './verification/paid-results.ts'
-import { onReferenceDone, startReferenceRuns } from './verification/reference-runs.ts'
-import { onResultsChecked, startResultChecks } from './verification/result-checks.ts'
-import { askForReveal, askForReveals, onCommit, sendRevealRequests } from './verification/reveal-requests.ts'
-import { chaseReveals, onReveal, onRevealComing, onRevealLost } from './verification/reveals.ts'
+import {
+  auditBatches,
+  dropOverdueResults,
+  onResultsStored,
+  reviewWaitingChunks
+} from '../verification/pipeline/apply.ts'
+import { onResultsHeld } from '../verification/pipeline/awaited-files.ts'
+import { onTaskFailed } from '../verification/pipeline/failures.ts'
+import { onPaidRead, readDoubtedChunks } from '../verification/pipeline/paid-results.ts'
+import { onReferenceDone, startReferenceRuns } from '../verification/pipeline/reference-runs.ts'
+import { onResultsChecked, startResultChecks } from '../verification/pipeline/result-checks.ts'
+import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../verification/pipeline/reveal-requests.ts'
+import { chaseReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
 import { onOffer, onWorkerDown, onWorkerUp, setOwnMachine } from './workers.ts'
 
 /**

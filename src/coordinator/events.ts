@@ -1,5 +1,5 @@
 import type { LogNote } from '../kernel/turn.ts'
-import type { EntryPlace } from '../ledger/journal-entry.ts'
+import type { EntryPlace } from '../billing/ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'

@@ -4,14 +4,14 @@ import type { Block, ByteRange } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobSpec } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
-import type { Draw } from '../verification/audit-draw.ts'
-import type { WorkerReputation } from '../verification/worker-reputation.ts'
+import type { Draw } from '../verification/rules/audit-draw.ts'
+import type { WorkerReputation } from '../verification/rules/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
-import type { Spending } from './payment/monthly-limit.ts'
+import type { Spending } from '../billing/coordinator/monthly-limit.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Incident, KnownMachine } from './state.ts'
 
-// everything a coordinator keeps in its database, but for the ledger, which has keys of its own (ledger/ledger.ts)
+// everything a coordinator keeps in its database, but for the ledger, which has keys of its own (billing/ledger/ledger.ts)
 
 /** Counts the starts of this coordinator. */
 export const INCARNATION = stored('incarnation').value<number>()

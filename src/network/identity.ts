@@ -5,7 +5,7 @@ import { privateKeyFromRaw, privateKeyFromProtobuf, privateKeyToProtobuf } from 
 import type { Ed25519PrivateKey } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { NightshiftError } from '../model/errors.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
+import { replaceFile } from '../fs/replace-file.ts'
 
 export interface Identity {
   readonly peerId: string

@@ -4,10 +4,10 @@ import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
-import { obeyedText } from '../util/files/other-users.ts'
-import { checkNoTeamFolder } from '../util/files/private-folder.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
-import { removeFile } from '../util/files/remove-tree.ts'
+import { obeyedText } from '../fs/other-users.ts'
+import { checkNoTeamFolder } from '../fs/private-folder.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { removeFile } from '../fs/remove-tree.ts'
 
 /** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
 export type Protector = (connection: MessageStream, signal?: AbortSignal) => Promise<(data: Uint8Array) => Uint8Array>

@@ -5,9 +5,9 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { hasProvisionalKey } from '../model/pending-hash.ts'
 import type { BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
-import { fileBytes, openToOthers } from '../util/files/other-users.ts'
-import { privateFolder } from '../util/files/private-folder.ts'
-import { removeFile } from '../util/files/remove-tree.ts'
+import { fileBytes, openToOthers } from '../fs/other-users.ts'
+import { privateFolder } from '../fs/private-folder.ts'
+import { removeFile } from '../fs/remove-tree.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
 
 const READ_BYTES = 1024 * 1024

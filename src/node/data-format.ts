@@ -8,14 +8,14 @@ import {
   migrationBatches,
   type RecordSource
 } from '../kernel/migrations/formats.ts'
-import { sourceOf } from '../ledger/stored-ledger.ts'
+import { sourceOf } from '../billing/ledger/stored-ledger.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import { writeBackup } from '../storage/backup.ts'
 import { mirroredValues } from '../storage/mirror-files.ts'
-import { requireDatabaseSpace } from '../util/files/disk-reserve.ts'
-import { ownText } from '../util/files/other-users.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
+import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
+import { ownText } from '../fs/other-users.ts'
+import { replaceFile } from '../fs/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
 import { upgradeOwnerSettings } from './format-1-settings.ts'
 

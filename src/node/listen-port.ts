@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
+import { replaceFile } from '../fs/replace-file.ts'
 
 /**
  * First ports to try for a coordinator that was given none: for its workers, and for its API. A file of that name in

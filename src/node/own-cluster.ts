@@ -2,9 +2,9 @@ import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../model/errors.ts'
-import { obeyedText } from '../util/files/other-users.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
-import { removeFile } from '../util/files/remove-tree.ts'
+import { obeyedText } from '../fs/other-users.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { removeFile } from '../fs/remove-tree.ts'
 
 const FILE = 'own-cluster.json'
 

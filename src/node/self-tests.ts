@@ -1,4 +1,4 @@
-import type { SelfTestListener } from '../execution/executors.ts'
+import type { SelfTestListener } from '../runtime/executors.ts'
 
 /** The failed self-tests of a node. Lazy runtimes report long after the node has started. */
 export class SelfTests {

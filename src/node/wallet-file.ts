@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
+import { replaceFile } from '../fs/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
 import { TokenBucket } from '../util/token-bucket.ts'
 import { type CoordinatorAccount, coordinatorAccounts, type DayOfWork, daysOfWork } from '../worker/reports.ts'

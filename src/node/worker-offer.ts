@@ -1,5 +1,5 @@
-import type { ContainerExecutor } from '../execution/containers/container-executor.ts'
-import type { RunnerIsolation } from '../execution/sandbox/isolation.ts'
+import type { ContainerExecutor } from '../runtime/containers/container-executor.ts'
+import type { RunnerIsolation } from '../runtime/sandbox/isolation.ts'
 import type { Offered } from '../worker/state.ts'
 import type { WorkerOptions } from './worker-options.ts'
 

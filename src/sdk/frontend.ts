@@ -1,4 +1,4 @@
-import type { UploadCounter } from '../api/client/uploads.ts'
+import type { UploadCounter } from './client/uploads.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { TRUSTED, trustIn } from './trusted-folders.ts'
 

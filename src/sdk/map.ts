@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import type { Nightshift } from '../api/client/nightshift.ts'
+import type { Nightshift } from './client/nightshift.ts'
 import { tryRealpath, tryStat } from '../fs/entries.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { type MapParameters, MapParametersSchema } from '../model/map.ts'

@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
 import { delimiter, dirname, join, relative, resolve } from 'node:path'
-import { readBlockTemplate } from '../blocks/template.ts'
+import { readBlockTemplate } from '../data/blocks/template.ts'
 import { errorMessage } from '../model/errors.ts'
 import { anySpelling } from '../model/paths.ts'
 import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../util/paths.ts'
 import { PROGRAM_FOLDER } from '../util/program-files.ts'
-import { futurePlace, mayContain } from '../util/files/folder-files.ts'
-import { folderContains, isLedAway, openToOthers } from '../util/files/other-users.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
+import { futurePlace, mayContain } from '../fs/folder-files.ts'
+import { folderContains, isLedAway, openToOthers } from '../fs/other-users.ts'
+import { replaceFile } from '../fs/replace-file.ts'
 
 /** Folders that may do more than run in a sandbox, because their user made them or said yes. */
 const fileOfTrusted = (): string => join(configFolder(), 'trusted-folders.json')
@@ -122,7 +122,7 @@ export async function holdsTrusted(dir: string): Promise<boolean> {
 /** Tells the files that say what runs for a trusted folder. */
 async function runFor(part: string): Promise<(file: string) => boolean> {
   // loaded here, as most commands that write a result meet no trusted folder
-  const { readRecipe, runForRecipe } = await import('../images/recipes/recipe.ts')
+  const { readRecipe, runForRecipe } = await import('../runtime/images/recipes/recipe.ts')
   const recipe = await readRecipe(part).catch(() => undefined)
   const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
   const places = await Promise.all(LINKABLE.map(async name => await futurePlace(join(part, name))))

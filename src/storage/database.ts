@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Level } from 'level'
-import { databaseBytesLeft, noSpace } from '../util/files/disk-reserve.ts'
-import { whileOwn } from '../util/files/same-owners.ts'
+import { databaseBytesLeft, noSpace } from '../fs/disk-reserve.ts'
+import { whileOwn } from '../fs/same-owners.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
 
 /** A shortage is looked at this often. */

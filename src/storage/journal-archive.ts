@@ -3,8 +3,8 @@ import { mkdir, readdir, readFile, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { JournalArchive } from '../model/services.ts'
-import { replaceFile } from '../util/files/replace-file.ts'
-import { removeFile } from '../util/files/remove-tree.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { removeFile } from '../fs/remove-tree.ts'
 
 const NAME = /^journal-(\d{15})\.ndjson$/
 /** Largest file read, bytes: far above the size of any piece of the journal. */

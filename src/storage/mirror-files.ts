@@ -3,7 +3,7 @@ import { open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
-import { textLines } from '../util/files/text-lines.ts'
+import { textLines } from '../fs/text-lines.ts'
 
 /** A place in the history of a store: the number of a batch, and the hash of the chain up to it. */
 export interface Position {

@@ -2,9 +2,9 @@ import { type FileHandle, mkdir, open, readdir, rename, stat, truncate } from 'n
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
-import type { DiskReserve } from '../util/files/disk-reserve.ts'
-import { moveFile } from '../util/files/replace-file.ts'
-import { removeFile } from '../util/files/remove-tree.ts'
+import type { DiskReserve } from '../fs/disk-reserve.ts'
+import { moveFile } from '../fs/replace-file.ts'
+import { removeFile } from '../fs/remove-tree.ts'
 import {
   batchesIn,
   CHAIN_START,

@@ -11,7 +11,7 @@ import {
 } from './attempts.ts'
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
-import { countLoss } from './credit.ts'
+import { countLoss } from '../billing/worker/credit.ts'
 import { isNearlyFull, LAST_PART } from './eligibility.ts'
 import { Shares } from './leases.ts'
 import {

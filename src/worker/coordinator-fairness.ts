@@ -1,12 +1,12 @@
 import type { Reason } from '../model/reasons.ts'
 import type { Draw, HeartbeatAck, RevealRequest } from '../protocol/control.ts'
 import { fromHex, hex } from '../util/hex.ts'
-import { type BatchMember, drawProblem } from '../verification/audit-draw.ts'
-import { type Deeds, unfairness, withDeed } from '../verification/coordinator-reputation.ts'
-import { LEAST_AUDIT_RATE, MOST_AUDIT_RATE } from '../verification/worker-reputation.ts'
+import { type BatchMember, drawProblem } from '../verification/rules/audit-draw.ts'
+import { type Deeds, unfairness, withDeed } from '../verification/rules/coordinator-reputation.ts'
+import { LEAST_AUDIT_RATE, MOST_AUDIT_RATE } from '../verification/rules/worker-reputation.ts'
 import type { FinishedAttempt, WorkerAttempt } from './attempts.ts'
 import { recordOf, saveRecord } from './coordinator-records.ts'
-import { isOwn } from './credit.ts'
+import { isOwn } from '../billing/worker/credit.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 /**

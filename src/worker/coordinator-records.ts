@@ -1,12 +1,12 @@
 import { withBigints } from '../kernel/collection.ts'
 import { stored } from '../kernel/stored.ts'
-import type { Incarnation } from '../ledger/incarnation.ts'
-import { BASE_CREDIT, coversOf, newPayeeChannel, type PayeeChannel } from '../ledger/payment-channel.ts'
-import { type EquivocationProof, openReceipt } from '../ledger/payment-receipt.ts'
+import type { Incarnation } from '../billing/ledger/incarnation.ts'
+import { BASE_CREDIT, coversOf, newPayeeChannel, type PayeeChannel } from '../billing/ledger/payment-channel.ts'
+import { type EquivocationProof, openReceipt } from '../billing/ledger/payment-receipt.ts'
 import type { Signer, Store } from '../model/services.ts'
-import type { Work } from '../verification/commitment.ts'
-import { type CoordinatorReputation, newCoordinatorReputation } from '../verification/coordinator-reputation.ts'
-import type { Earnings } from './credit.ts'
+import type { Work } from '../verification/rules/commitment.ts'
+import { type CoordinatorReputation, newCoordinatorReputation } from '../verification/rules/coordinator-reputation.ts'
+import type { Earnings } from '../billing/worker/credit.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** What a worker remembers of a coordinator, connected or not. */

@@ -5,7 +5,7 @@ import { reason, type Reason } from '../model/reasons.ts'
 import { type Isolation, LEAST_MEMORY_MIB } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { Announced } from './attempts.ts'
-import { isOwn } from './credit.ts'
+import { isOwn } from '../billing/worker/credit.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/allowance.ts'
 import type { WorkerState } from './state.ts'
 

@@ -1,5 +1,5 @@
 import { Value } from '@sinclair/typebox/value'
-import { blobInputs } from '../blocks/task-files.ts'
+import { blobInputs } from '../data/blocks/task-files.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { bundleKey } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'

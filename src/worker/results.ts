@@ -12,8 +12,8 @@ import type {
 } from '../protocol/control.ts'
 import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
-import { commitment, signAttestation } from '../verification/commitment.ts'
-import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/evidence.ts'
+import { commitment, signAttestation } from '../verification/rules/commitment.ts'
+import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/rules/evidence.ts'
 import {
   cancelTask,
   type FinishedAttempt,
@@ -26,7 +26,7 @@ import {
   storeResult
 } from './attempts.ts'
 import { recordOf } from './coordinator-records.ts'
-import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './credit.ts'
+import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from '../billing/worker/credit.ts'
 import { expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
 import { giveBackWaiting, hasRoomForList } from './leases.ts'
 import { runShareOf } from './owner/allowance.ts'

@@ -1,5 +1,5 @@
 import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
-import { isOwn } from './credit.ts'
+import { isOwn } from '../billing/worker/credit.ts'
 import { partsOfMachine } from './eligibility.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'

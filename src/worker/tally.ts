@@ -1,7 +1,7 @@
 import { payFor } from '../market/pricing.ts'
 import { countResult, isFinished, type KeptResults, noResultsOf, type WorkerAttempt } from './attempts.ts'
 import { chargedFor, recordOf } from './coordinator-records.ts'
-import { isNew } from './credit.ts'
+import { isNew } from '../billing/worker/credit.ts'
 import type { WorkerState } from './state.ts'
 
 /** What a coordinator has here, as far as it is charged alike and for the same user. Leases count as extra runs too. */

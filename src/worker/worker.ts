@@ -14,10 +14,10 @@ import {
   sendHeartbeats,
   watchCredit
 } from './coordinator-session.ts'
-import { countLoss } from './credit.ts'
+import { countLoss } from '../billing/worker/credit.ts'
 import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coordinator-fairness.ts'
 import { onLease, unrunLeft } from './leases.ts'
-import { onReceipt } from './payments.ts'
+import { onReceipt } from '../billing/worker/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
 import { noteContentWait, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'

@@ -2,8 +2,8 @@ import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it } from 'vitest'
-import { ApiClient } from '../../src/api/client/api-client.ts'
-import { connect } from '../../src/api/client/connect.ts'
+import { ApiClient } from '../../src/sdk/client/api-client.ts'
+import { connect } from '../../src/sdk/client/connect.ts'
 
 let server: Server | undefined
 

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { Nightshift } from '../../src/api/client/nightshift.ts'
-import { AnswerRoom } from '../../src/api/client/answer-room.ts'
-import { readEndpoint } from '../../src/api/endpoint.ts'
-import { Catalog } from '../../src/service/catalog.ts'
+import { Nightshift } from '../../src/sdk/client/nightshift.ts'
+import { AnswerRoom } from '../../src/sdk/client/answer-room.ts'
+import { readEndpoint } from '../../src/server/api/endpoint.ts'
+import { Catalog } from '../../src/server/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'
 import { submitNoops } from '../support/wasm.ts'
 

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
-import { Nightshift } from '../../src/api/client/nightshift.ts'
+import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 
 /** A coordinator elsewhere that gives this answer to all requests. */
 async function answering(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {

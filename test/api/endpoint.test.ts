@@ -3,8 +3,8 @@ import { chmod, symlink } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { findCoordinator } from '../../src/api/client/connect.ts'
-import { hasStopped, readEndpoint, writeEndpoint } from '../../src/api/endpoint.ts'
+import { findCoordinator } from '../../src/sdk/client/connect.ts'
+import { hasStopped, readEndpoint, writeEndpoint } from '../../src/server/api/endpoint.ts'
 import { folder } from '../support/folder.ts'
 
 const NOBODY = 65_534

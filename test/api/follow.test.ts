@@ -2,9 +2,9 @@ import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { BEAT_MS, lastingAnswer } from '../../src/api/lasting-answer.ts'
-import { ApiClient } from '../../src/api/client/api-client.ts'
-import { followJob, followLogs } from '../../src/api/client/follow.ts'
+import { BEAT_MS, lastingAnswer } from '../../src/server/api/lasting-answer.ts'
+import { ApiClient } from '../../src/sdk/client/api-client.ts'
+import { followJob, followLogs } from '../../src/sdk/client/follow.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 
 const event = (state: string): string => `event: job\ndata: ${JSON.stringify({ state })}\n\n`

@@ -1,5 +1,5 @@
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
-import { CHECKED_BYTES, RESERVE_BYTES } from '../../src/util/files/disk-reserve.ts'
+import { CHECKED_BYTES, RESERVE_BYTES } from '../../src/fs/disk-reserve.ts'
 import { localNetwork } from '../support/network.ts'
 
 // test files share the modules that they load, and these are for this one alone

@@ -2,8 +2,8 @@ import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import type * as Params from '../../src/blocks/params.ts'
-import { ImageLibrary } from '../../src/images/library.ts'
+import type * as Params from '../../src/data/blocks/params.ts'
+import { ImageLibrary } from '../../src/runtime/images/library.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 
@@ -13,7 +13,7 @@ afterAll(() => void vi.resetModules())
 
 /** What happens while a check waits for those before it: each slow schema of a thief holds it back for 5 seconds. */
 const wait = vi.hoisted(() => ({ meanwhile: async (): Promise<unknown> => undefined }))
-vi.mock('../../src/blocks/params.ts', async original => {
+vi.mock('../../src/data/blocks/params.ts', async original => {
   const { checkSchema, validateParams, ...rest } = await original<typeof Params>()
   const late =
     <A extends unknown[], R>(check: (...args: A) => Promise<R>) =>

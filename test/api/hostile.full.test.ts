@@ -3,9 +3,9 @@ import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { readEndpoint } from '../../src/api/endpoint.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
-import { openRemoteStore } from '../../src/sources/remote-stores.ts'
+import { readEndpoint } from '../../src/server/api/endpoint.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
+import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { localNetwork } from '../support/network.ts'
 
 /** A coordinator with two users, and a way to ask it. */

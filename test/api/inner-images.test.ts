@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { readEndpoint } from '../../src/api/endpoint.ts'
+import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { localNetwork } from '../support/network.ts'
 
 it("the owner's plan of a member's app asks no inner registry, whose image the member could then run", async () => {

@@ -2,12 +2,12 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { expect, it, vi } from 'vitest'
-import { withFilesStored } from '../../src/api/routes/blocks.ts'
-import { withBlockArchive } from '../../src/blocks/block-archive.ts'
-import { readBlock } from '../../src/blocks/block-folder.ts'
+import { withFilesStored } from '../../src/server/api/routes/blocks.ts'
+import { withBlockArchive } from '../../src/data/blocks/block-archive.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import type { ContentAccess } from '../../src/coordinator/access/content.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
-import { DiskReserve } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 
 it('an archive is not unpacked whose sender has gone while it waited', async () => {
   const empty = Buffer.alloc(1024)

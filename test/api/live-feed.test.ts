@@ -1,8 +1,8 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { LiveFeed } from '../../src/api/live-feed.ts'
+import { LiveFeed } from '../../src/server/api/live-feed.ts'
 import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-access.ts'
-import type { User } from '../../src/service/people.ts'
-import type { Service } from '../../src/service/service.ts'
+import type { User } from '../../src/server/service/people.ts'
+import type { Service } from '../../src/server/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 
 /** A coordinator, and what ends the pages that read from it; both end with the test. */

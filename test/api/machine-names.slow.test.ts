@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { findCoordinator } from '../../src/api/client/connect.ts'
+import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { localNetwork } from '../support/network.ts'
 
 it('a worker is sent away by its id, also when another has taken that as its name', async () => {

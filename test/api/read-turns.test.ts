@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import tls from 'node:tls'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { createServer, keepBodies } from '../../src/api/server.ts'
+import { createServer, keepBodies } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { ownCertificate } from '../support/certificate.ts'
 

@@ -3,9 +3,9 @@ import { chmod, chown, link, mkdir, readdir, readFile, symlink } from 'node:fs/p
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { findCoordinator } from '../../src/api/client/connect.ts'
-import { JobHandle } from '../../src/api/client/job.ts'
-import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import { findCoordinator } from '../../src/sdk/client/connect.ts'
+import { JobHandle } from '../../src/sdk/client/job.ts'
+import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
 

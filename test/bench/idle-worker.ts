@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { SANDBOX_IDLE_MS } from '../../src/execution/resting-executor.ts'
+import { SANDBOX_IDLE_MS } from '../../src/runtime/resting-executor.ts'
 import { startNode } from '../support/nodes.ts'
 import type { Figure } from './figure.ts'
 

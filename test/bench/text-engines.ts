@@ -5,7 +5,7 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { promisify } from 'node:util'
 import { createGzip } from 'node:zlib'
-import { partitionerApart } from '../../src/engines/process/engine-process.ts'
+import { partitionerApart } from '../../src/data/engines/process/engine-process.ts'
 import { lightPartitioner } from '../engines/support.ts'
 import type { Figure } from './figure.ts'
 

@@ -1,7 +1,7 @@
 import { buffer } from 'node:stream/consumers'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
-import { blockArchive } from '../../src/blocks/block-archive.ts'
+import { blockArchive } from '../../src/data/blocks/block-archive.ts'
 import type { Block } from '../../src/model/block.ts'
 import { streamOf } from '../support/bytes.ts'
 

@@ -3,8 +3,8 @@ import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { expect, it, vi } from 'vitest'
-import { withBlockArchive } from '../../src/blocks/block-archive.ts'
-import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
+import { withBlockArchive } from '../../src/data/blocks/block-archive.ts'
+import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 
 const MIB = 1024 * 1024
 

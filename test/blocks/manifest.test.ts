@@ -1,6 +1,6 @@
 import { Value } from '@sinclair/typebox/value'
 import { expect, it } from 'vitest'
-import { normaliseManifest } from '../../src/blocks/manifest.ts'
+import { normaliseManifest } from '../../src/data/blocks/manifest.ts'
 import { TaskSpecSchema } from '../../src/model/task.ts'
 
 it('takes no entrypoint that workers would find too long, as its job would be leased again and again', () => {

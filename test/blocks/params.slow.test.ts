@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { checkSchema, validateParams } from '../../src/blocks/params.ts'
+import { checkSchema, validateParams } from '../../src/data/blocks/params.ts'
 
 const owner = (paramsSchema: Record<string, unknown>) => ({ name: 'demo', paramsSchema })
 

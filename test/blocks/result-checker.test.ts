@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { compare } from '../../src/blocks/result-checker.ts'
-import { appFailure, withoutRun } from '../../src/execution/failures.ts'
+import { compare } from '../../src/data/blocks/result-checker.ts'
+import { appFailure, withoutRun } from '../../src/runtime/failures.ts'
 import type { TaskOutcome } from '../../src/model/task.ts'
 
 const NO = withoutRun(appFailure('EXIT_NONZERO', 'exited with code 10', 10))

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { parseTag, resolveTag } from '../../src/blocks/tags.ts'
+import { parseTag, resolveTag } from '../../src/data/blocks/tags.ts'
 
 const available = ['1.2', '1.10', '0.9', '2.0'].map(version => ({ name: 'app', version }))
 

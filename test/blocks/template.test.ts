@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { readBlockTemplate, readTemplate } from '../../src/blocks/template.ts'
+import { readBlockTemplate, readTemplate } from '../../src/data/blocks/template.ts'
 import { folder } from '../support/folder.ts'
 
 async function read(template: object | string): Promise<unknown> {

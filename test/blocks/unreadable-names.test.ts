@@ -1,10 +1,10 @@
 import { mkdir, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
-import { folderSize } from '../../src/hardware/usage.ts'
-import { readRecipe } from '../../src/images/recipes/recipe.ts'
-import { openSource } from '../../src/sources/input-files.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
+import { folderSize } from '../../src/runtime/hardware/usage.ts'
+import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
+import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 
 describe.runIf(process.platform === 'linux')("names in a stranger's folder that are no UTF-8", () => {

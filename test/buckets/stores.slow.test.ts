@@ -9,9 +9,9 @@ import {
   StorageSharedKeyCredential
 } from '@azure/storage-blob'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import type { Login, Place } from '../../src/sources/locations.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
-import { openRemoteStore, readRemoteFile, type RemoteStore } from '../../src/sources/remote-stores.ts'
+import type { Login, Place } from '../../src/data/sources/locations.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
+import { openRemoteStore, readRemoteFile, type RemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { bytesOf, streamOf, textOf } from '../support/bytes.ts'
 import { type DataServer, SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
 import { SLOW } from '../support/full.ts'

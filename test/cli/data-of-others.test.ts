@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { checkDataFolder, claimDataFolder, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { removeTree } from '../../src/util/files/remove-tree.ts'
+import { removeTree } from '../../src/fs/remove-tree.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 

@@ -1,11 +1,11 @@
 import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { claimFolder } from '../../src/cli/example/example.ts'
 import { allExamples, copyExample, findExample, prepareExample } from '../../src/cli/example/example-folder.ts'
 import { checkResult } from '../../src/cli/example/verdict.ts'
-import { readRecipe } from '../../src/images/recipes/recipe.ts'
+import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 

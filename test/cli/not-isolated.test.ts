@@ -2,8 +2,8 @@ import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
-import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
+import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 
@@ -127,7 +127,7 @@ it('such a cluster gets no other user without a yes', async () => {
 })
 
 it('the library sends such a cluster no folder unless its program allows that', async () => {
-  const { findCoordinator } = await import('../../src/api/client/connect.ts')
+  const { findCoordinator } = await import('../../src/sdk/client/connect.ts')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const cluster = await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint })
   const client = await findCoordinator(join(cluster, 'coordinator'))

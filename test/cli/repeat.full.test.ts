@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { runRepeatedly } from '../../src/cli/app/app-determinism.ts'
 import { testExample } from '../../src/cli/app/app-test.ts'
 import { type BlockSandbox, openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
-import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { downloadFiles } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
 

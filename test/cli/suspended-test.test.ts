@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 

@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { afterEach, expect, it, vi } from 'vitest'
-import type { Nightshift } from '../../src/api/client/nightshift.ts'
+import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { downloadFiles, unfinishedName } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
 

@@ -5,9 +5,9 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { readBlock } from '../../src/blocks/block-folder.ts'
+import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
-import { detectIsolation } from '../../src/execution/sandbox/isolation.ts'
+import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 
 // No path leads to so deep a folder. What goes by paths would follow the links of a container that runs on.

@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
 import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, ContentRef } from '../../src/model/command.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { removeTree } from '../../src/util/files/remove-tree.ts'
+import { removeTree } from '../../src/fs/remove-tree.ts'
 import { Api, launch, type StartedNode } from '../support/nodes.ts'
 
 export const ROUTES = '/v1/computing/commands'

@@ -112,6 +112,6 @@ it('loads no node code when the package is imported', async () => {
     const map = JSON.parse(await readFile(`${file}.map`, 'utf8').catch(() => '{}')) as { sources?: string[] }
     for (const source of map.sources ?? []) sources.push(join(dirname(file), source))
   }
-  expect(sources).toContain('src/api/client/connect.ts')
+  expect(sources).toContain('src/sdk/client/connect.ts')
   expect(sources.filter(source => /libp2p|fastify|^src\/(coordinator|worker|storage)\//.test(source))).toEqual([])
 })

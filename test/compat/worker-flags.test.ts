@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { type LegacyWorkerFlags, withLegacyFlags } from '../../src/compat/worker-options.ts'
-import { NO_CONTAINERS } from '../../src/execution/containers/owner-settings.ts'
+import { NO_CONTAINERS } from '../../src/runtime/containers/owner-settings.ts'
 import { parseByc } from '../../src/model/bytechip.ts'
 import type { WorkerOptions } from '../../src/node/worker-options.ts'
 import { announceOf, Bench, JOB } from '../worker/bench.ts'

@@ -2,8 +2,8 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { LABEL, removeContainer } from '../../src/execution/containers/engine.ts'
-import * as processes from '../../src/execution/processes.ts'
+import { LABEL, removeContainer } from '../../src/runtime/containers/engine.ts'
+import * as processes from '../../src/runtime/processes.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { folder } from '../support/folder.ts'
 import { SLOW } from '../support/full.ts'
@@ -81,7 +81,7 @@ describe.runIf(canRun)('a container without the first thread of its first proces
 
   it('ends with its node', async ({ skip }) => {
     const { isThere } = await start(skip)
-    const script = `const { guardContainers } = await import('./src/execution/containers/engine.ts')
+    const script = `const { guardContainers } = await import('./src/runtime/containers/engine.ts')
       guardContainers(...${JSON.stringify([SOCKET, processes.processMark()])})`
     execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
     await vi.waitUntil(() => !isThere(), 30_000)

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { GpuPool } from '../../src/execution/gpus/pool.ts'
+import { GpuPool } from '../../src/runtime/gpus/pool.ts'
 import type { GpuRequest } from '../../src/model/gpu.ts'
 import { folder } from '../support/folder.ts'
 import { SHOW_GPUS, StandInGpus } from '../support/gpus.ts'

@@ -1,6 +1,6 @@
 import { totalmem } from 'node:os'
 import { expect, it, vi } from 'vitest'
-import * as memory from '../../src/hardware/kernel-memory.ts'
+import * as memory from '../../src/runtime/hardware/kernel-memory.ts'
 import { openRig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 

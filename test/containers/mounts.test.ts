@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import { UserCaches } from '../../src/execution/user-caches.ts'
+import { UserCaches } from '../../src/runtime/user-caches.ts'
 import { openRig, type Rig, SOCKET } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 

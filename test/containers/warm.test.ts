@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'
-import { WarmPool } from '../../src/execution/warm/warm-pool.ts'
+import { WarmPool } from '../../src/runtime/warm/warm-pool.ts'
 import type { Executor } from '../../src/model/task.ts'
-import { hostTask, inMemory, run } from '../execution/support/tasks.ts'
+import { hostTask, inMemory, run } from '../runtime/support/tasks.ts'
 import { openRig } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
-import { DiskReserve } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { Bench } from './support.ts'
 
 async function tempDir(): Promise<string> {

@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { countChunks, partitionJob } from '../../src/coordinator/io/partition.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { noSpace } from '../../src/util/files/disk-reserve.ts'
+import { noSpace } from '../../src/fs/disk-reserve.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 

@@ -7,7 +7,7 @@ import { newChunk } from '../../src/coordinator/job-state.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import type { Message, Reveal } from '../../src/protocol/control.ts'
-import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 import { fromHex } from '../../src/util/hex.ts'
 import { Bench } from './support.ts'
 

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { runResultChecker } from '../../src/coordinator/io/reference-run.ts'
-import { sandboxFailure, withoutRun } from '../../src/execution/failures.ts'
+import { sandboxFailure, withoutRun } from '../../src/runtime/failures.ts'
 import type { Executor, Task, TaskOutcome } from '../../src/model/task.ts'
 import { Bench } from './support.ts'
 

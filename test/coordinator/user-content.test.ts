@@ -10,7 +10,7 @@ import { noteShown } from '../../src/coordinator/io/content/user-content.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { JOB_SPECS, RESULTS, SHOWN, SHOWN_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
 import type { FileRef } from '../../src/model/files.ts'
-import { DiskReserve, noSpace } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 import { Bench } from './support.ts'
 
 const never = new AbortController().signal

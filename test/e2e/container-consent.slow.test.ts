@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
-import { NOT_OPENED } from '../../src/execution/containers/exposure.ts'
+import { NOT_OPENED } from '../../src/runtime/containers/exposure.ts'
 import { folder } from '../support/folder.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))

@@ -1,7 +1,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
-import { zipArchive } from '../../src/engines/archives.ts'
+import { zipArchive } from '../../src/data/engines/archives.ts'
 
 it('keeps little of each file of a zip in memory, as results may have millions', async () => {
   setFlagsFromString('--expose-gc')

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type ArchiveEntry, zipArchive } from '../../src/engines/archives.ts'
+import { type ArchiveEntry, zipArchive } from '../../src/data/engines/archives.ts'
 import { folder } from '../support/folder.ts'
 import { assemble, type Files, partition, sourceOf } from './support.ts'
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { tarArchive } from '../../src/engines/archives.ts'
-import { builtinEngines } from '../../src/engines/engines.ts'
+import { tarArchive } from '../../src/data/engines/archives.ts'
+import { builtinEngines } from '../../src/data/engines/engines.ts'
 import type { Assembler, OutputSink } from '../../src/model/block.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { heapBytes } from '../support/memory.ts'

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { gzipSync } from 'node:zlib'
 import { expect, it } from 'vitest'
-import { DiskReserve } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { folder } from '../support/folder.ts'
 import { partition, sourceOf } from './support.ts'
 

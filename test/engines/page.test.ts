@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { validateParams } from '../../src/blocks/params.ts'
+import { validateParams } from '../../src/data/blocks/params.ts'
 import { findExample } from '../../src/cli/example/example-folder.ts'
 import { jsonOrText } from '../../src/cli/options.ts'
-import { builtinEngines } from '../../src/engines/engines.ts'
+import { builtinEngines } from '../../src/data/engines/engines.ts'
 
 const page = readFileSync('docs/engines.md', 'utf8')
 /** of the page that the rows link to */

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { validateParams } from '../../src/blocks/params.ts'
-import { builtinEngines } from '../../src/engines/engines.ts'
-import { bypassSource } from '../../src/sources/input-files.ts'
+import { validateParams } from '../../src/data/blocks/params.ts'
+import { builtinEngines } from '../../src/data/engines/engines.ts'
+import { bypassSource } from '../../src/data/sources/input-files.ts'
 import { type Files, lightPartitioner, partition, sourceOf, texts } from './support.ts'
 
 describe('passthrough', () => {

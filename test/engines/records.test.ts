@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
-import { lineBlocks, tableBlocks } from '../../src/engines/input/records.ts'
+import { lineBlocks, tableBlocks } from '../../src/data/engines/input/records.ts'
 
 /** Where a parser of every field ends the records of a text whose characters are bytes. */
 function parsedEnds(text: string, delimiter: string): number[] {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { jsonPieces } from '../../src/engines/sums.ts'
+import { jsonPieces } from '../../src/data/engines/sums.ts'
 import { assemble, type Files } from './support.ts'
 
 describe('sum', () => {

@@ -1,5 +1,5 @@
 import type { Dice } from '../../src/cluster/chaos/dice.ts'
-import { builtinEngines } from '../../src/engines/engines.ts'
+import { builtinEngines } from '../../src/data/engines/engines.ts'
 import { assemble, partition, sourceOf } from '../engines/support.ts'
 import { mutateBytes, mutateJson } from './mutate.ts'
 import type { Target } from './run.ts'

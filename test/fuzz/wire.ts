@@ -3,15 +3,15 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { multiaddr } from '@multiformats/multiaddr'
 import { parseResultList } from '../../src/coordinator/io/reveal-inbox.ts'
-import { FRAME, FRAME_HEADER } from '../../src/execution/runner/messages.ts'
-import { FrameDecoder, FrameError, parseDone, parseFile } from '../../src/execution/sandbox/runner-frames.ts'
+import { FRAME, FRAME_HEADER } from '../../src/runtime/runner/messages.ts'
+import { FrameDecoder, FrameError, parseDone, parseFile } from '../../src/runtime/sandbox/runner-frames.ts'
 import {
   channelId,
   NO_RECEIPT_HASH,
   openReceipt,
   type SignedReceipt,
   signReceipt
-} from '../../src/ledger/payment-receipt.ts'
+} from '../../src/billing/ledger/payment-receipt.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import { parseReply } from '../../src/network/blob-client.ts'
 import { parseRequest } from '../../src/network/blob-server.ts'

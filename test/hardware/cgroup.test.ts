@@ -6,13 +6,13 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { afterEach, describe, expect, it } from 'vitest'
-import { cgroupLimits } from '../../src/hardware/cgroup-limits.ts'
-import { coresWithin } from '../../src/hardware/hardware.ts'
+import { cgroupLimits } from '../../src/runtime/hardware/cgroup-limits.ts'
+import { coresWithin } from '../../src/runtime/hardware/hardware.ts'
 import type { Hardware } from '../../src/model/machine.ts'
 import { folder } from '../support/folder.ts'
 
 const run = promisify(execFile)
-const HARDWARE = fileURLToPath(new URL('../../src/hardware/hardware.ts', import.meta.url))
+const HARDWARE = fileURLToPath(new URL('../../src/runtime/hardware/hardware.ts', import.meta.url))
 const NONE = { quotaCores: Infinity, cpus: Infinity, memoryBytes: Infinity }
 const GIB = 1024 ** 3
 

@@ -1,7 +1,7 @@
 import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
-import { gpuSelection } from '../../src/execution/gpus/injection.ts'
+import { gpuSelection } from '../../src/runtime/gpus/injection.ts'
 import type { GpuAccess } from '../../src/model/gpu.ts'
 import { isLendable } from '../../src/model/machine.ts'
 import { folder } from '../support/folder.ts'

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { kernelBytes } from '../../src/hardware/kernel-memory.ts'
+import { kernelBytes } from '../../src/runtime/hardware/kernel-memory.ts'
 
 it('the memory of the kernel is what is neither free nor that of programs and files', () => {
   const files: Readonly<Record<string, string>> = {

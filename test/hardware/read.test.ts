@@ -1,6 +1,6 @@
 import os from 'node:os'
 import { describe, expect, it } from 'vitest'
-import { readHardware } from '../../src/hardware/hardware.ts'
+import { readHardware } from '../../src/runtime/hardware/hardware.ts'
 
 describe('readHardware', () => {
   it('reads figures that fit this machine', async () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { measureSpeed, scoreOf, speedKey } from '../../src/hardware/speed.ts'
+import { measureSpeed, scoreOf, speedKey } from '../../src/runtime/hardware/speed.ts'
 
 describe('the speed of a core', () => {
   it('is measured in a process of its own, and ends with its signal', async () => {

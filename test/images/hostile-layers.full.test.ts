@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { expect, onTestFinished, test } from 'vitest'
-import { ImageTree } from '../../src/images/image-tree.ts'
-import { contentFile, type LayerEntry, unpackLayer } from '../../src/images/unpack-layer.ts'
+import { ImageTree } from '../../src/runtime/images/image-tree.ts'
+import { contentFile, type LayerEntry, unpackLayer } from '../../src/runtime/images/unpack-layer.ts'
 
 test('a layer cannot keep its worker busy with links that take many steps', async () => {
   const steps = 'd/../'.repeat(800)

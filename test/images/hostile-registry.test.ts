@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import type { AddressInfo } from 'node:net'
 import os from 'node:os'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { readAll, RegistryClient } from '../../src/images/registry.ts'
+import { readAll, RegistryClient } from '../../src/runtime/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
 /** The address is one for documents: nothing has it. */

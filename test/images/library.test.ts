@@ -4,8 +4,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { contentOfImages } from '../../src/coordinator/io/content/job-content.ts'
-import { tarArchive } from '../../src/engines/archives.ts'
-import { ImageLibrary } from '../../src/images/library.ts'
+import { tarArchive } from '../../src/data/engines/archives.ts'
+import { ImageLibrary } from '../../src/runtime/images/library.ts'
 import { Bench } from '../coordinator/support.ts'
 
 const digestOf = (bytes: Uint8Array): string => `sha256:${createHash('sha256').update(bytes).digest('hex')}`

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it } from 'vitest'
-import { RegistryClient } from '../../src/images/registry.ts'
+import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
 let server: Server | undefined

@@ -1,8 +1,8 @@
 import { chmodSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { installPart } from '../../src/engines/parts.ts'
-import { installNpm } from '../../src/images/recipes/npm.ts'
+import { installPart } from '../../src/data/engines/parts.ts'
+import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
 test.runIf(process.platform === 'linux')('npm takes no compiled code from /tmp', async () => {

@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { installNpm } from '../../src/images/recipes/npm.ts'
+import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
 it.runIf(process.platform === 'linux')("a package for a stranger's image runs no program here", async () => {

@@ -5,8 +5,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { ImageBuilder } from '../../src/images/recipes/image-builder.ts'
-import { installNpm } from '../../src/images/recipes/npm.ts'
+import { ImageBuilder } from '../../src/runtime/images/recipes/image-builder.ts'
+import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
 const FILES = [{ from: 'npm:plain@1.0.0', path: 'package/data.txt', to: 'data.txt' }]

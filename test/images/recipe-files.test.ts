@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { truncate } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { expect, it } from 'vitest'
-import { completeRecipe, readRecipe } from '../../src/images/recipes/recipe.ts'
+import { completeRecipe, readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 
 it("a stranger's recipe has no device or pipe read, which may have no end", async () => {

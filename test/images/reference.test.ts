@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { parseConfig, parseDocument } from '../../src/images/manifests.ts'
-import { formatReference, parseReference } from '../../src/images/references.ts'
+import { parseConfig, parseDocument } from '../../src/runtime/images/manifests.ts'
+import { formatReference, parseReference } from '../../src/runtime/images/references.ts'
 import { nameRefusal, patternMatches } from '../../src/model/owner-rules.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { chmod, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { finishRoot } from '../../src/images/recipes/root-filesystem.ts'
+import { finishRoot } from '../../src/runtime/images/recipes/root-filesystem.ts'
 import { folder } from '../support/folder.ts'
 
 const { signal } = new AbortController()

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { buffer } from 'node:stream/consumers'
 import zlib, { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { verifiedLayer } from '../../src/images/layers.ts'
-import { TarNames } from '../../src/images/tar-names.ts'
+import { verifiedLayer } from '../../src/runtime/images/layers.ts'
+import { TarNames } from '../../src/runtime/images/tar-names.ts'
 import { sha256, sparseFile, tar } from '../containers/support/image.ts'
 
 const BLOCK = 512

@@ -16,8 +16,8 @@ import { runInNewContext } from 'node:vm'
 import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
-import { ImageTree } from '../../src/images/image-tree.ts'
-import { type LayerEntry, unpackLayer } from '../../src/images/unpack-layer.ts'
+import { ImageTree } from '../../src/runtime/images/image-tree.ts'
+import { type LayerEntry, unpackLayer } from '../../src/runtime/images/unpack-layer.ts'
 import { SLOW } from '../support/full.ts'
 
 type Entry = readonly [name: string, content?: string | { to: string; type?: 'symlink' | 'link' | 'character-device' }]

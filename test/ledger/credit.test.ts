@@ -6,7 +6,7 @@ import {
   beyondCredit,
   creditLimit,
   mustDisconnect
-} from '../../src/ledger/payment-channel.ts'
+} from '../../src/billing/ledger/payment-channel.ts'
 
 const B = BASE_CREDIT
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { cpuLevel } from '../../src/hardware/hardware.ts'
+import { cpuLevel } from '../../src/runtime/hardware/hardware.ts'
 import { classFor, numericClassOf } from '../../src/model/machine.ts'
 
 const V2 = 'fpu sse2 cx16 lahf_lm popcnt sse4_1 sse4_2 ssse3'

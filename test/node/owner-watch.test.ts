@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import * as usage from '../../src/hardware/usage.ts'
+import * as usage from '../../src/runtime/hardware/usage.ts'
 import { ownerFile, OwnerWatch, readOwnerSettings, writeOwnerSettings } from '../../src/node/owner-watch.ts'
-import * as disk from '../../src/util/files/disk-reserve.ts'
+import * as disk from '../../src/fs/disk-reserve.ts'
 import { folder } from '../support/folder.ts'
 
 test('traffic is kept again after a write of it has failed, as on a full disk', async () => {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { replaceFile } from '../../src/util/files/replace-file.ts'
+import { replaceFile } from '../../src/fs/replace-file.ts'
 import { localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'

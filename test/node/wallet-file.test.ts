@@ -1,6 +1,6 @@
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import { WalletFile } from '../../src/node/wallet-file.ts'
-import { replaceFile } from '../../src/util/files/replace-file.ts'
+import { replaceFile } from '../../src/fs/replace-file.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { Bench } from '../worker/bench.ts'
 
@@ -8,7 +8,7 @@ import { Bench } from '../worker/bench.ts'
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
-vi.mock('../../src/util/files/replace-file.ts')
+vi.mock('../../src/fs/replace-file.ts')
 
 const CHANGES = 120
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { channelOf, saveChannel } from '../../src/coordinator/payment/receipts.ts'
+import { channelOf, saveChannel } from '../../src/billing/coordinator/receipts.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { MINT, peerAccount } from '../../src/ledger/accounts.ts'
-import { BASE_CREDIT, owe } from '../../src/ledger/payment-channel.ts'
+import { MINT, peerAccount } from '../../src/billing/ledger/accounts.ts'
+import { BASE_CREDIT, owe } from '../../src/billing/ledger/payment-channel.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 

@@ -1,4 +1,4 @@
-import { channelOf, postedTo, promised } from '../../src/coordinator/payment/receipts.ts'
+import { channelOf, postedTo, promised } from '../../src/billing/coordinator/receipts.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
 import type { WorkerState } from '../../src/worker/state.ts'

@@ -6,9 +6,16 @@ import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import type { CoordinatorConfig, CoordinatorState } from '../../src/coordinator/state.ts'
 import { RESULTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { balance, checkBalances, escrowAccount, MINT, peerAccount, userAccount } from '../../src/ledger/accounts.ts'
-import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
-import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
+import {
+  balance,
+  checkBalances,
+  escrowAccount,
+  MINT,
+  peerAccount,
+  userAccount
+} from '../../src/billing/ledger/accounts.ts'
+import { EMPTY_LEDGER, Ledger } from '../../src/billing/ledger/ledger.ts'
+import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
 import { resultHash } from '../../src/model/files.ts'
 import type { Write } from '../../src/model/services.ts'
 import { jobEnded } from '../../src/model/states.ts'

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { Chunk, Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { failEndlessChunk } from '../../src/coordinator/verification/failures.ts'
+import { failEndlessChunk } from '../../src/verification/pipeline/failures.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
-import { drawChecker } from '../../src/coordinator/scheduling/check-draws.ts'
+import { drawChecker } from '../../src/verification/collusion/check-draws.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
-import { STRANGER_SHARE } from '../../src/verification/worker-reputation.ts'
+import { STRANGER_SHARE } from '../../src/verification/rules/worker-reputation.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { liesOfNewcomers, throwawayKeys } from './throwaway-keys.ts'

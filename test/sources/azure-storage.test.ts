@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import { expect, it, vi } from 'vitest'
-import type { Connections } from '../../src/sources/network-guard.ts'
-import { openRemoteStore, type RemoteStore } from '../../src/sources/remote-stores.ts'
+import type { Connections } from '../../src/data/sources/network-guard.ts'
+import { openRemoteStore, type RemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { startService } from './service.ts'
 

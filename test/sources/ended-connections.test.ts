@@ -6,7 +6,7 @@ import { type AddressInfo, createServer, Socket } from 'node:net'
 import tls from 'node:tls'
 import { fetch } from 'undici'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { openConnections } from '../../src/sources/network-guard.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { ownCertificate } from '../support/certificate.ts'
 
 /** More than the system takes for a server that does not read. */

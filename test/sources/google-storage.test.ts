@@ -5,8 +5,8 @@ import { text } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
-import { placeOf } from '../../src/sources/locations.ts'
-import { openRemoteStore, readRemoteFile, type RemoteFile } from '../../src/sources/remote-stores.ts'
+import { placeOf } from '../../src/data/sources/locations.ts'
+import { openRemoteStore, readRemoteFile, type RemoteFile } from '../../src/data/sources/remote-stores.ts'
 import { startService } from './service.ts'
 
 /** The one file of a service that answers so when it is asked for the content. */

@@ -4,8 +4,8 @@ import type { AddressInfo, Socket } from 'node:net'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { type Connections, isInnerAddress, openConnections } from '../../src/sources/network-guard.ts'
-import { openRemoteStore, readRemoteFile } from '../../src/sources/remote-stores.ts'
+import { type Connections, isInnerAddress, openConnections } from '../../src/data/sources/network-guard.ts'
+import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import { bytesOf } from '../support/bytes.ts'
 
 const CONTENT = Buffer.from(Array.from({ length: 200_000 }, (_, i) => i % 251))

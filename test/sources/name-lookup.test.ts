@@ -1,9 +1,9 @@
 import dns from 'node:dns'
 import { syncBuiltinESMExports } from 'node:module'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { RegistryClient } from '../../src/images/registry.ts'
-import { openHttp } from '../../src/sources/http.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
+import { RegistryClient } from '../../src/runtime/images/registry.ts'
+import { openHttp } from '../../src/data/sources/http.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { addressesOfName } from '../../src/util/http/name-lookup.ts'
 

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { openRemoteStore } from '../../src/sources/remote-stores.ts'
+import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { startService } from './service.ts'
 
 it('gives up a connection that is not made yet with its request: a member could leave thousands', async () => {
@@ -30,8 +30,8 @@ it.runIf(process.platform === 'linux')(
       import { closeSync, openSync } from 'node:fs'
       import { get } from 'node:http'
       import { fetch } from 'undici'
-      import { RegistryClient } from '${new URL('../../src/images/registry.ts', import.meta.url).href}'
-      import { openConnections } from '${new URL('../../src/sources/network-guard.ts', import.meta.url).href}'
+      import { RegistryClient } from '${new URL('../../src/runtime/images/registry.ts', import.meta.url).href}'
+      import { openConnections } from '${new URL('../../src/data/sources/network-guard.ts', import.meta.url).href}'
       const { dispatcher, httpAgent: agent } = openConnections(true)
       const ask = async () => [
         await fetch('http://127.0.0.1:2', { dispatcher }).catch(({ cause }) => cause.message),

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished } from 'vitest'
-import { openConnections } from '../../src/sources/network-guard.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
 
 /** A service on loopback that answers so, and connections that may reach it. Both end with the test. */
 export async function startService(answer?: RequestListener) {

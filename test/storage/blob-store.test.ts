@@ -8,7 +8,7 @@ import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
-import { DiskReserve } from '../../src/util/files/disk-reserve.ts'
+import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { bytesOf, streamOf } from '../support/bytes.ts'
 import { isKept } from '../support/memory.ts'
 

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { folderSize } from '../../src/hardware/usage.ts'
+import { folderSize } from '../../src/runtime/hardware/usage.ts'
 import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
 
 it.each([

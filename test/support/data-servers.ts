@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { delimiter, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Login } from '../../src/sources/locations.ts'
+import type { Login } from '../../src/data/sources/locations.ts'
 
 /** where scripts/data-servers puts them */
 const CACHE = resolve('node_modules/.cache/nightshift')

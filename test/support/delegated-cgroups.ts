@@ -1,6 +1,6 @@
 import { chown, mkdir, readdir, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ownCgroups } from '../../src/hardware/cgroup-limits.ts'
+import { ownCgroups } from '../../src/runtime/hardware/cgroup-limits.ts'
 import { until } from './command.ts'
 
 const V1_CONTROLLERS = ['memory', 'pids', 'cpu', 'cpuacct', 'freezer']

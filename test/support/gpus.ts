@@ -1,7 +1,7 @@
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { vi } from 'vitest'
-import { probeGpus } from '../../src/hardware/gpus/probe.ts'
+import { probeGpus } from '../../src/runtime/hardware/gpus/probe.ts'
 import type { GpuAccess } from '../../src/model/gpu.ts'
 import type { Gpu } from '../../src/model/machine.ts'
 

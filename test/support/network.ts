@@ -1,8 +1,12 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from '../../src/api/coordinator.ts'
-import type { ContainerOptions } from '../../src/execution/containers/owner-settings.ts'
+import {
+  serveCoordinator,
+  type ServedCoordinator,
+  type ServedCoordinatorOptions
+} from '../../src/server/api/coordinator.ts'
+import type { ContainerOptions } from '../../src/runtime/containers/owner-settings.ts'
 import { startWorker, type WorkerNode } from '../../src/node/worker-node.ts'
 import type { WorkerOptions } from '../../src/node/worker-options.ts'
 import { createLogger } from '../../src/util/logger.ts'

@@ -2,7 +2,7 @@ import { loadIdentity } from '../../src/network/identity.ts'
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { removeTree } from '../../src/util/files/remove-tree.ts'
+import { removeTree } from '../../src/fs/remove-tree.ts'
 import { type LocalNetwork, localNetwork } from './network.ts'
 
 /** A coordinator and one own worker with two slots, in this process. */

@@ -6,9 +6,9 @@ import { inspect } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { fetch } from 'undici'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { readAll, RegistryClient } from '../../src/images/registry.ts'
-import { openConnections } from '../../src/sources/network-guard.ts'
-import { openRemoteStore } from '../../src/sources/remote-stores.ts'
+import { readAll, RegistryClient } from '../../src/runtime/images/registry.ts'
+import { openConnections } from '../../src/data/sources/network-guard.ts'
+import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
 async function listen(server: Server): Promise<{ host: string; sockets: readonly Socket[] }> {

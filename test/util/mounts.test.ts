@@ -1,7 +1,7 @@
 import { chmod, chown, lchown, readFile, realpath, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, expect, it, vi } from 'vitest'
-import { fileText } from '../../src/util/files/other-users.ts'
+import { fileText } from '../../src/fs/other-users.ts'
 import { folder } from '../support/folder.ts'
 
 vi.hoisted(() => vi.resetModules())

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { pathPattern } from '../../src/util/files/path-pattern.ts'
+import { pathPattern } from '../../src/fs/path-pattern.ts'
 
 it.each([
   ['*.gz', 'a.gz', true],

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { chmod, chown, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { removeFolder, removeTree } from '../../src/util/files/remove-tree.ts'
+import { removeFolder, removeTree } from '../../src/fs/remove-tree.ts'
 import { folder } from '../support/folder.ts'
 
 it('removes a folder with all in it, and nothing that a link leads to', async () => {
@@ -18,7 +18,7 @@ it.runIf(process.platform === 'linux')('removes a closed folder whose path takes
   const user = process.getuid?.() === 0 ? 65534 : undefined
   if (user !== undefined) await chown(dir, user, user)
   const script = `
-    const { removeTree } = await import('${resolve('src/util/files/remove-tree.ts')}')
+    const { removeTree } = await import('${resolve('src/fs/remove-tree.ts')}')
     const fs = await import('node:fs')
     if (process.getuid() === 0) process.setuid(${user})
     process.chdir('${dir}')

@@ -4,8 +4,8 @@ import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { pack } from 'tar-stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { withBlockArchive } from '../../src/blocks/block-archive.ts'
-import { tarReader } from '../../src/util/files/tar-reader.ts'
+import { withBlockArchive } from '../../src/data/blocks/block-archive.ts'
+import { tarReader } from '../../src/fs/tar-reader.ts'
 import { folder } from '../support/folder.ts'
 
 /** Names in an archive of so many folders, each with so many bytes of attributes. */

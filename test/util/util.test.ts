@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { backoff } from '../../src/util/backoff.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
-import { privateFolder } from '../../src/util/files/private-folder.ts'
-import { replaceFile } from '../../src/util/files/replace-file.ts'
-import { workFolder } from '../../src/util/files/work-folder.ts'
+import { privateFolder } from '../../src/fs/private-folder.ts'
+import { replaceFile } from '../../src/fs/replace-file.ts'
+import { workFolder } from '../../src/fs/work-folder.ts'
 
 describe('backoff', () => {
   it('doubles from the first wait to the longest, with jitter of up to a half', () => {

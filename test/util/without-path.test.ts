@@ -9,8 +9,8 @@ test.runIf(process.platform === 'linux')('without a PATH no program of the curre
   const cwd = await folder({ bwrap: `#!/bin/sh\n: > ${ran}/bwrap`, rm: `#!/bin/sh\n: > ${ran}/rm` })
   for (const name of readdirSync(cwd)) chmodSync(join(cwd, name), 0o755)
   const script = `
-    await (await import('${resolve('src/execution/sandbox/isolation.ts')}')).detectIsolation()
-    await (await import('${resolve('src/util/files/remove-tree.ts')}')).removeTree('${doomed}')`
+    await (await import('${resolve('src/runtime/sandbox/isolation.ts')}')).detectIsolation()
+    await (await import('${resolve('src/fs/remove-tree.ts')}')).removeTree('${doomed}')`
   const args = ['--import', resolve('node_modules/tsx/dist/loader.mjs'), '--input-type=module', '-e', script]
   expect(spawnSync(process.execPath, args, { cwd, env: {} }).status).toBe(0)
   expect(readdirSync(ran)).toEqual([])

@@ -7,7 +7,7 @@ import {
   drawProblem,
   lotHash,
   lotOf
-} from '../../src/verification/audit-draw.ts'
+} from '../../src/verification/rules/audit-draw.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const RATES = { least: 0.05, most: 0.25 }

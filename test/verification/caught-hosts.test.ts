@@ -6,7 +6,7 @@ import {
   STRIKE_WINDOW_MS,
   withCatch,
   withPass
-} from '../../src/verification/worker-reputation.ts'
+} from '../../src/verification/rules/worker-reputation.ts'
 
 const caught = withCatch(newWorkerReputation(hostName('192.0.2.1')), 'one', 0, 'app one')
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
+import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it, vi } from 'vitest'
-import * as accounts from '../../src/ledger/accounts.ts'
-import { signIncarnation } from '../../src/ledger/incarnation.ts'
+import * as accounts from '../../src/billing/ledger/accounts.ts'
+import { signIncarnation } from '../../src/billing/ledger/incarnation.ts'
 import {
   channelId,
   incarnationToWire,
@@ -9,7 +9,7 @@ import {
   signAck,
   type SignedReceipt,
   signReceipt
-} from '../../src/ledger/payment-receipt.ts'
+} from '../../src/billing/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'

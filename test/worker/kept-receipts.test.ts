@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../src/ledger/payment-receipt.ts'
+import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { namedSigner } from '../support/signer.ts'

@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { FolderImageStore } from '../../src/execution/containers/folder-image-store.ts'
-import { TaskImages } from '../../src/execution/containers/task-images.ts'
-import { MAX_DOCUMENT_BYTES } from '../../src/images/manifests.ts'
+import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { TaskImages } from '../../src/runtime/containers/task-images.ts'
+import { MAX_DOCUMENT_BYTES } from '../../src/runtime/images/manifests.ts'
 import { LIMITS } from '../../src/model/limits.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import type { BlobRef } from '../../src/model/services.ts'
-import { scratch } from '../execution/support/tasks.ts'
+import { scratch } from '../runtime/support/tasks.ts'
 import { TwoStores } from './support.ts'
 
 // to read one of the longest can stop a node for a second, and a task that fails by it costs its coordinator nothing

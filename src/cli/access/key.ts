@@ -1,9 +1,9 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../../api/client/connect.ts'
-import type { KeyView } from '../../api/routes/accounts.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import type { KeyView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
-import { withHeldFolder } from '../../util/files/other-users.ts'
+import { withHeldFolder } from '../../fs/other-users.ts'
 import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 

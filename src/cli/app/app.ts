@@ -1,17 +1,17 @@
 import { basename, join, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
-import { findCoordinator } from '../../api/client/connect.ts'
-import type { Nightshift } from '../../api/client/nightshift.ts'
-import { type BlockFolder, readBlock } from '../../blocks/block-folder.ts'
-import { scaffoldBlock } from '../../blocks/scaffold.ts'
-import { readBlockWithPackages } from '../../execution/python/python-packages.ts'
-import { builtinEngines } from '../../engines/engines.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
+import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
+import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
+import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
 import { blockToSend, ifItRuns, sayElsewhere } from '../connection.ts'
-import { pushBlock } from '../../api/client/uploads.ts'
+import { pushBlock } from '../../sdk/client/uploads.ts'
 import { givenText, namesFolder } from '../user-input.ts'
 import {
   addCommand,
@@ -172,7 +172,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
 const INSTALL_MS = 15 * 60_000
 
 async function install(part: EnginePart, command: CommandOptions): Promise<void> {
-  const { ENGINE_PARTS, installPart } = await import('../../engines/parts.ts')
+  const { ENGINE_PARTS, installPart } = await import('../../data/engines/parts.ts')
   const { name, version } = ENGINE_PARTS[part]
   say(`installing ${name} ${version} with npm`)
   const folder = await installPart(part, deadline(INSTALL_MS))

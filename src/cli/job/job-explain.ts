@@ -1,4 +1,4 @@
-import { findCoordinator } from '../../api/client/connect.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'

@@ -1,4 +1,4 @@
-import { findCoordinator } from '../../api/client/connect.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'

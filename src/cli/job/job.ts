@@ -1,13 +1,13 @@
 import { type Command, Option } from 'commander'
-import type { Nightshift } from '../../api/client/nightshift.ts'
-import { followLogs } from '../../api/client/follow.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { followLogs } from '../../sdk/client/follow.ts'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
 import type { JobView } from '../../model/job.ts'
 import { blockToSend, queryOf, sayAway } from '../connection.ts'
-import { findCoordinator } from '../../api/client/connect.ts'
-import { uploadBlock } from '../../api/client/uploads.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import { uploadBlock } from '../../sdk/client/uploads.ts'
 import {
   addCommand,
   anyWhole,

@@ -2,8 +2,8 @@ import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkRelativePath } from '../../model/paths.ts'
-import { checkOwner, ownText, withHeldFolder } from '../../util/files/other-users.ts'
-import { replaceFile } from '../../util/files/replace-file.ts'
+import { checkOwner, ownText, withHeldFolder } from '../../fs/other-users.ts'
+import { replaceFile } from '../../fs/replace-file.ts'
 
 /** Says which files of a folder are a result, so that the next one can replace them and nothing else. */
 export const RESULT_RECORD = '.nightshift-result.json'

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../../api/client/connect.ts'
-import type { CouponView } from '../../api/routes/wallet.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import type { CouponView } from '../../server/api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
 import { sayElsewhere } from '../connection.ts'
 import { addCommand, numberIn, type Run, someTime, withCoordinator } from '../options.ts'

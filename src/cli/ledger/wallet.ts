@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../../api/client/connect.ts'
-import type { Nightshift } from '../../api/client/nightshift.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { EntryView, LedgerAccess } from '../../coordinator/access/ledger.ts'
 import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'

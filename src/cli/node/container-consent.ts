@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { replaceFile } from '../../util/files/replace-file.ts'
+import { replaceFile } from '../../fs/replace-file.ts'
 import { say } from '../output.ts'
 import type { NodeCommand } from './node-command.ts'
 

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
-import type { serveCoordinator } from '../../api/coordinator.ts'
+import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
@@ -124,8 +124,8 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
 }
 
 async function loadServer({ workerSlots }: CoordinatorCommand): Promise<typeof serveCoordinator> {
-  if (workerSlots === undefined) return (await import('../../api/coordinator.ts')).serveCoordinator
-  const { serveStandalone } = await import('../../api/standalone.ts')
+  if (workerSlots === undefined) return (await import('../../server/api/coordinator.ts')).serveCoordinator
+  const { serveStandalone } = await import('../../server/api/standalone.ts')
   return async options => await serveStandalone(options, workerSlots)
 }
 

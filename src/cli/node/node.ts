@@ -1,10 +1,10 @@
 import { type Command, InvalidArgumentError } from 'commander'
-import { findCoordinator } from '../../api/client/connect.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { verifySignature } from '../../protocol/signing.ts'
-import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
+import { checkEvidence, type Evidence, readEvidence } from '../../verification/rules/evidence.ts'
 import { givenText } from '../user-input.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import {

@@ -1,8 +1,8 @@
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
-import type { ServedWorkerOptions } from '../../api/worker.ts'
+import type { ServedWorkerOptions } from '../../server/api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
-import { detectIsolation } from '../../execution/sandbox/isolation.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-options.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -116,7 +116,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
   // loaded here because it is large: --help and errors in options are answered at once
-  const { serveWorker } = await import('../../api/worker.ts')
+  const { serveWorker } = await import('../../server/api/worker.ts')
   // the probe's result is kept, so the wait pays for it
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const dataDir = given.data ?? dataFolder('worker')
@@ -145,7 +145,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 }
 
 async function runCrew(command: WorkerCommand, count: number): Promise<void> {
-  const { startCrew } = await import('../../api/crew.ts')
+  const { startCrew } = await import('../../server/api/crew.ts')
   const crew = await startCrew(count, withLegacyFlags(workerOptions(command), command))
   const members = crew.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,

@@ -1,5 +1,5 @@
-import type { Nightshift } from '../../api/client/nightshift.ts'
-import { followJob } from '../../api/client/follow.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import { followJob } from '../../sdk/client/follow.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
 

@@ -1,5 +1,5 @@
 import { stored } from '../../kernel/stored.ts'
-import { highest } from '../../ledger/payment-channel.ts'
+import { highest } from '../../billing/ledger/payment-channel.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import { findCoordinator } from '../../api/client/connect.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
 import { up } from '../../cli/cluster.ts'
 import { type CommandOptions, printResult, say } from '../../cli/output.ts'
 import { clusterIsRunning, readCluster } from '../../cluster/cluster.ts'

@@ -2,9 +2,9 @@ import { appendFile, mkdir, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
-import { DiskReserve } from '../../util/files/disk-reserve.ts'
-import { whileOwn } from '../../util/files/same-owners.ts'
-import { removeFile } from '../../util/files/remove-tree.ts'
+import { DiskReserve } from '../../fs/disk-reserve.ts'
+import { whileOwn } from '../../fs/same-owners.ts'
+import { removeFile } from '../../fs/remove-tree.ts'
 
 /** Longest log of a job, with what is kept beside each text; later lines are dropped. */
 const JOB_LOG_CHARS = 256 * 1024 * 1024

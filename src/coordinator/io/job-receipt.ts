@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
-import { schemaCheck } from '../../blocks/json-file.ts'
+import { schemaCheck } from '../../data/blocks/json-file.ts'
 import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema, resultHash } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -9,21 +9,21 @@ import type { Signer, Store } from '../../model/services.ts'
 import { ranOf } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
-import type { RecipeApp } from '../../verification/check-receipt.ts'
-import { CERTAIN } from '../../verification/credibility.ts'
+import type { RecipeApp } from '../../verification/rules/check-receipt.ts'
+import { CERTAIN } from '../../verification/rules/credibility.ts'
 import {
   type BatchLine,
   type ChunkLine,
   type JobStatement,
   LineSums,
   type Way
-} from '../../verification/job-receipt.ts'
-import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
+} from '../../verification/rules/job-receipt.ts'
+import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/rules/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
-import { hasUnverifiableResults } from '../verification/summary.ts'
+import { hasUnverifiableResults } from '../../verification/pipeline/summary.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
 import { LEAST_USUAL } from './partition.ts'
@@ -44,7 +44,7 @@ interface EndedJob {
 }
 
 /**
- * The receipt of an ended job, in pieces (verification/sealed-file.ts). Goes through
+ * The receipt of an ended job, in pieces (verification/rules/sealed-file.ts). Goes through
  * its batches and chunks twice, one at a time: first for what the statement says,
  * then for the lines. The same job gives the same bytes.
  */

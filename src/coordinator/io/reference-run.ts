@@ -1,5 +1,5 @@
-import { check, compare, type Opinion, resultCheckerLimits, type RunChecker } from '../../blocks/result-checker.ts'
-import { blobInputs, type EnvironmentInput } from '../../blocks/task-files.ts'
+import { check, compare, type Opinion, resultCheckerLimits, type RunChecker } from '../../data/blocks/result-checker.ts'
+import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'

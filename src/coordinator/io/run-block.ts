@@ -1,5 +1,5 @@
-import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../blocks/task-files.ts'
-import { cancelledFailure, withoutRun } from '../../execution/failures.ts'
+import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
+import { cancelledFailure, withoutRun } from '../../runtime/failures.ts'
 import { type Block, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'

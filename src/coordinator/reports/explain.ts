@@ -15,7 +15,7 @@ import {
   valuePerMs,
   workMs
 } from '../scheduling/estimates.ts'
-import { decisiveClasses } from '../scheduling/decisive-classes.ts'
+import { decisiveClasses } from '../../verification/collusion/decisive-classes.ts'
 import { leasesLeft } from '../scheduling/leases.ts'
 import { whyStalled } from '../stalled.ts'
 import type { Award } from '../awards.ts'

@@ -2,8 +2,8 @@ import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive, attemptIsOpen, type ChunkState, moveChunk } from '../../model/states.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
-import { type Evidence, evidenceToWire } from '../../verification/evidence.ts'
-import { withNodeFailure } from '../../verification/worker-reputation.ts'
+import { type Evidence, evidenceToWire } from '../../verification/rules/evidence.ts'
+import { withNodeFailure } from '../../verification/rules/worker-reputation.ts'
 import {
   type Attempt,
   attemptsIn,
@@ -20,7 +20,7 @@ import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '.
 import type { CoordinatorState } from '../state.ts'
 import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { noteMissed } from '../verification/unable-hosts.ts'
+import { noteMissed } from '../../verification/collusion/unable-hosts.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass } from './comparability.ts'
 import { attemptsWanted } from './eligibility.ts'

@@ -21,7 +21,7 @@ import type { Turn } from '../turn.ts'
 import { obstacles } from './eligibility.ts'
 import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
 import { explain, keptReason } from './explanations.ts'
-import { countHosts } from './missing-hosts.ts'
+import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
 
 /** Bids hold this long at most, whatever they say. */

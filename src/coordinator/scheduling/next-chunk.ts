@@ -2,13 +2,18 @@ import { awaitsIngest } from '../../model/pending-hash.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isTurnOf, mayCheck, provenAwards, wantsProven } from './checkers.ts'
+import { isTurnOf, mayCheck, provenAwards, wantsProven } from '../../verification/collusion/checkers.ts'
 import { chunkNumericClass } from './comparability.ts'
-import { mayShowItsTime, needsCreditForChecks } from './credit.ts'
+import { mayShowItsTime, needsCreditForChecks } from '../../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
 import { hasLeftTooMany } from './leftovers.ts'
-import { mayBegin, mayBeginAnother, strangersHaveTheirShare, wouldBegin } from './newcomers.ts'
-import { factsOf, hasRunsLeft, isNewcomer } from './turn-facts.ts'
+import {
+  mayBegin,
+  mayBeginAnother,
+  strangersHaveTheirShare,
+  wouldBegin
+} from '../../verification/collusion/newcomers.ts'
+import { factsOf, hasRunsLeft, isNewcomer } from '../../verification/collusion/turn-facts.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
 const LOOK_AHEAD = 128

@@ -10,7 +10,7 @@ import {
   ranOf,
   type TaskSpec
 } from '../../model/task.ts'
-import type { Attestation } from '../../verification/commitment.ts'
+import type { Attestation } from '../../verification/rules/commitment.ts'
 import { type Found, idOf } from '../job-state.ts'
 
 /** What a block needs of its container, or of the machine's own programs; empty for blocks of other platforms. */

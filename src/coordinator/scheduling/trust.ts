@@ -1,7 +1,7 @@
 import { missingTools } from '../../model/machine-tools.ts'
 import { isLendable, pickGpus } from '../../model/machine.ts'
 import { parseAttempt } from '../../model/task.ts'
-import { mostCredible, type WeighedVote } from '../../verification/credibility.ts'
+import { mostCredible, type WeighedVote } from '../../verification/rules/credibility.ts'
 import {
   accuserOf,
   badChance,
@@ -13,7 +13,7 @@ import {
   type ReputationLevel,
   reputationLevel,
   type WorkerReputation
-} from '../../verification/worker-reputation.ts'
+} from '../../verification/rules/worker-reputation.ts'
 import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'

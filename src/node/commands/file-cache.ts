@@ -1,6 +1,6 @@
 import { appendFileSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { removeEntry } from '../../execution/commands/tree.ts'
+import { removeEntry } from '../../runtime/commands/tree.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { BlobPart } from '../../protocol/commands.ts'
 

@@ -1,9 +1,9 @@
 import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { commandEnvironment, jobDirectories } from '../../execution/commands/environment.ts'
-import type { ViewKind } from '../../execution/commands/slot.ts'
-import { StagingArea } from '../../execution/commands/staging-area.ts'
+import { commandEnvironment, jobDirectories } from '../../runtime/commands/environment.ts'
+import type { ViewKind } from '../../runtime/commands/slot.ts'
+import { StagingArea } from '../../runtime/commands/staging-area.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type {
@@ -13,7 +13,7 @@ import type {
   SnapshotEntry,
   WorkerJobMessage
 } from '../../protocol/commands.ts'
-import { removeFolder } from '../../util/files/remove-tree.ts'
+import { removeFolder } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { CommandQueue, type CommandHost, fileKeys, withSources } from './command-queue.ts'
 import { Downloads, type FileLease } from './file-cache.ts'

@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
-import { removeFile } from '../../util/files/remove-tree.ts'
-import { whileOwn } from '../../util/files/same-owners.ts'
-import { textLines } from '../../util/files/text-lines.ts'
+import { removeFile } from '../../fs/remove-tree.ts'
+import { whileOwn } from '../../fs/same-owners.ts'
+import { textLines } from '../../fs/text-lines.ts'
 import { mapRecords } from '../../util/paths.ts'
 
 const RETENTION_MS = 30 * 86_400_000

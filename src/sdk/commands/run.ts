@@ -1,4 +1,4 @@
-import type { Nightshift } from '../../api/client/nightshift.ts'
+import type { Nightshift } from '../client/nightshift.ts'
 import { backupRemovals } from '../../fs/operations.ts'
 import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'

@@ -3,8 +3,8 @@ import { dirname, join, relative } from 'node:path'
 import { containsPath } from '../../fs/entries.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../util/files/folder-files.ts'
-import { checkHardLinks } from '../../util/files/hard-links.ts'
+import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../fs/folder-files.ts'
+import { checkHardLinks } from '../../fs/hard-links.ts'
 import type { CommandRunOptions, CommandRequest, LocalFile } from './types.ts'
 
 type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>

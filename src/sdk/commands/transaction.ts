@@ -6,7 +6,7 @@ import { backupName, type Operation, readRange, removal, setAttributes, withSuff
 import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { modeAfter } from '../../util/files/replace-file.ts'
+import { modeAfter } from '../../fs/replace-file.ts'
 import type { DeferredWrite, Effect, Journal } from './journal.ts'
 import { FROM_OTHERS, type Notices } from './notices.ts'
 import type { PlacedFiles } from './placed-files.ts'

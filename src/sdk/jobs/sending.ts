@@ -1,10 +1,10 @@
-import type { ApiClient } from '../../api/client/api-client.ts'
-import { sentBlock, sentFiles } from '../../api/client/sent-files.ts'
-import { uploadFile } from '../../api/client/uploads.ts'
-import type { BlockFolder } from '../../blocks/block-folder.ts'
+import type { ApiClient } from '../client/api-client.ts'
+import { sentBlock, sentFiles } from '../client/sent-files.ts'
+import { uploadFile } from '../client/uploads.ts'
+import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import type { FileRef } from '../../model/files.ts'
 import { counted } from '../../model/words.ts'
-import { openSource } from '../../sources/input-files.ts'
+import { openSource } from '../../data/sources/input-files.ts'
 import type { Frontend } from '../frontend.ts'
 
 export interface SendOptions {

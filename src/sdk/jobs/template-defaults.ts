@@ -1,5 +1,5 @@
 import { dirname, join } from 'node:path'
-import { builtinEngines } from '../../engines/engines.ts'
+import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, Template } from '../../model/block.ts'
 
 export type BlockParams = Record<BlockKind, Record<string, unknown>>

@@ -1,5 +1,5 @@
 import { DateTime, IANAZone } from 'luxon'
-import { schemaCheck } from '../../blocks/json-file.ts'
+import { schemaCheck } from '../../data/blocks/json-file.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import {
   DEFAULT_PRICES,

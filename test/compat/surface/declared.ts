@@ -12,6 +12,10 @@ type Factories = Record<string, (...args: unknown[]) => FastifyInstance>
 const load = async <T = Record<string, object>>(root: string, file: string): Promise<T> =>
   (await import(join(root, 'src', file))) as T
 
+/** The first of these files that the checkout has: releases differ in layout. */
+const locate = (root: string, ...files: [string, ...string[]]): string =>
+  files.find(file => existsSync(join(root, 'src', file))) ?? files[0]
+
 /** What the checkout at `root` declares: exports, codes, commands with their flags, routes with their schemas. */
 export async function declaredSurface(root: string): Promise<Surface> {
   const exported = async (file: string, name: string): Promise<object> => (await load(root, file))[name] ?? {}
@@ -30,8 +34,8 @@ export async function declaredSurface(root: string): Promise<Surface> {
 }
 
 async function engines(root: string): Promise<Entry[]> {
-  const file = existsSync(join(root, 'src/engines/engines.ts')) ? 'engines/engines.ts' : 'engines/index.ts'
-  const { builtinEngines } = await load<typeof import('../../../src/engines/engines.ts')>(root, file)
+  const file = locate(root, 'data/engines/engines.ts', 'engines/engines.ts', 'engines/index.ts')
+  const { builtinEngines } = await load<typeof import('../../../src/data/engines/engines.ts')>(root, file)
   return builtinEngines
     .list()
     .map(({ kind, name, paramsSchema }) => [`${kind} ${name}`, fieldsOf(paramsSchema, '', true)])
@@ -89,11 +93,11 @@ const inert: object = new Proxy(() => undefined, {
 })
 
 async function routes(root: string): Promise<Entry[]> {
-  const file = existsSync(join(root, 'src/api/routes.ts')) ? 'api/routes.ts' : 'api/coordinator-api.ts'
+  const file = locate(root, 'server/api/coordinator-api.ts', 'api/routes.ts', 'api/coordinator-api.ts')
   const { createApi, createCoordinatorApi } = await load<Factories>(root, file)
   const hasCompat = existsSync(join(root, 'src/compat'))
   const quarantine = hasCompat ? await load<Factories>(root, 'compat/http/quarantine.ts') : undefined
-  const { createWorkerApi } = await load<Factories>(root, 'api/worker.ts')
+  const { createWorkerApi } = await load<Factories>(root, locate(root, 'server/api/worker.ts', 'api/worker.ts'))
   return [
     ...(await routesOf(
       'coordinator',

@@ -6,8 +6,8 @@ import {
   ContainerExecutor,
   type ContainerExecutorOptions,
   NO_ENGINE
-} from '../../../src/execution/containers/container-executor.ts'
-import { connectEngine, type ContainerEngine, findSocket } from '../../../src/execution/containers/engine.ts'
+} from '../../../src/runtime/containers/container-executor.ts'
+import { connectEngine, type ContainerEngine, findSocket } from '../../../src/runtime/containers/engine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../../src/model/owner-rules.ts'
 import type { FileContent } from '../../../src/model/services.ts'
 import type { ContainerTask, Limits, Task, TaskIo, TaskOutcome } from '../../../src/model/task.ts'

@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { mkdir, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { vi } from 'vitest'
-import { connectEngine } from '../../../src/execution/containers/engine.ts'
+import { connectEngine } from '../../../src/runtime/containers/engine.ts'
 import { deadline } from '../../../src/util/deadline.ts'
 
 const DAEMON = ['/usr/sbin/dockerd', '/usr/bin/dockerd'].find(path => existsSync(path))

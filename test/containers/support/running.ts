@@ -1,6 +1,6 @@
 import type Docker from 'dockerode'
 import { vi } from 'vitest'
-import type { ContainerEngine } from '../../../src/execution/containers/engine.ts'
+import type { ContainerEngine } from '../../../src/runtime/containers/engine.ts'
 
 /** The running container that fits the filters. A busy engine lists it only some time after its first output. */
 export async function runningContainer(

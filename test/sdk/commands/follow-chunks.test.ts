@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import type { Nightshift } from '../../../src/api/client/nightshift.ts'
+import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
 import { followChunks } from '../../../src/sdk/commands/isolated/follow-chunks.ts'
 
 it('bounds the result stream of an untrusted job', async () => {

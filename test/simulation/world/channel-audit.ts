@@ -1,6 +1,6 @@
-import { channelOf, ledgerIsBehind, postedTo, promised } from '../../../src/coordinator/payment/receipts.ts'
+import { channelOf, ledgerIsBehind, postedTo, promised } from '../../../src/billing/coordinator/receipts.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
-import { peerAccount } from '../../../src/ledger/accounts.ts'
+import { peerAccount } from '../../../src/billing/ledger/accounts.ts'
 import { recordOf } from '../../../src/worker/coordinator-records.ts'
 import type { WorkerState } from '../../../src/worker/state.ts'
 import { must } from './violation.ts'

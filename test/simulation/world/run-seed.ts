@@ -1,7 +1,7 @@
 import type { Dice } from '../../../src/cluster/chaos/dice.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
-import { available, escrowAccount } from '../../../src/ledger/accounts.ts'
+import { available, escrowAccount } from '../../../src/billing/ledger/accounts.ts'
 import { jobEnded } from '../../../src/model/states.ts'
 import { recordOf } from '../../../src/worker/coordinator-records.ts'
 import { unfairTo } from '../../../src/worker/coordinator-fairness.ts'

@@ -1,4 +1,4 @@
-import { unfairness } from '../../../src/verification/coordinator-reputation.ts'
+import { unfairness } from '../../../src/verification/rules/coordinator-reputation.ts'
 import { recordOf } from '../../../src/worker/coordinator-records.ts'
 import type { WorkerState } from '../../../src/worker/state.ts'
 import { HONEST } from './behaviours.ts'

@@ -1,6 +1,6 @@
 import { getEventListeners, once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { cancelledFailure, withoutRun } from '../../../src/execution/failures.ts'
+import { cancelledFailure, withoutRun } from '../../../src/runtime/failures.ts'
 import { reason } from '../../../src/model/reasons.ts'
 import { Admission, type Admitted } from '../../../src/worker/owner/admission.ts'
 import { TwoStores } from '../support.ts'

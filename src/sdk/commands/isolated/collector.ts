@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { delimiter, isAbsolute, join, normalize } from 'node:path'
 import pLimit from 'p-limit'
-import type { ApiClient } from '../../../api/client/api-client.ts'
+import type { ApiClient } from '../../client/api-client.ts'
 import type { FileRange } from '../../../fs/operations.ts'
 import type { ChunkResult } from '../../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { basename, resolve } from 'node:path'
-import { ownImage } from '../../../images/recipes/recipe.ts'
+import { ownImage } from '../../../runtime/images/recipes/recipe.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { commandText } from '../../template/replacement.ts'
 import { mayGoToOthers } from '../sent-files.ts'

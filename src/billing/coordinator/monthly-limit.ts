@@ -1,0 +1,81 @@
+import { formatByc } from '../../model/bytechip.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { CoordinatorState } from '../../coordinator/state.ts'
+import { SPENDING } from '../../coordinator/tables.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+
+// A user may have a limit: the most that all their jobs together may take out of the purse in a calendar month. It
+// holds at every lease, so that many jobs at once cannot pass it. What jobs give back at their end does not count.
+
+/** What a user's jobs have cost, and the most that they may. */
+export interface Spending {
+  /** most in a calendar month, units; unset: no limit */
+  readonly limit?: bigint
+  /** units by month, newest first */
+  readonly months: Readonly<Record<string, bigint>>
+}
+
+/** Months that are remembered. */
+const MOST_MONTHS = 24
+
+/** The calendar month, in UTC, as `2026-12`. */
+const monthOf = (now: number): string => new Date(now).toISOString().slice(0, 7)
+
+const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(now)] ?? 0n
+
+/** @param units negative for money that comes back; a job may give back more than this month has cost */
+function withSpending(spending: Spending, now: number, units: bigint): Spending {
+  const sum = spentIn(spending, now) + units
+  const months = Object.entries({ ...spending.months, [monthOf(now)]: sum > 0n ? sum : 0n })
+  const newest = months.sort(([a], [b]) => (a < b ? 1 : -1)).slice(0, MOST_MONTHS)
+  return { ...spending, months: Object.fromEntries(newest) }
+}
+
+export function spendingOf({ spending }: CoordinatorState, user: string): Spending {
+  return spending.get(user) ?? { months: {} }
+}
+
+/** @param units negative for money that comes back */
+export function countSpending(turn: Turn, user: string, units: bigint): void {
+  save(turn, user, withSpending(spendingOf(turn.state, user), turn.now, units))
+}
+
+/** @param limit units a month; undefined: none */
+export function limitUser(turn: Turn, user: string, limit: bigint | undefined): void {
+  const { months } = spendingOf(turn.state, user)
+  save(turn, user, limit === undefined ? { months } : { months, limit })
+}
+
+function save(turn: Turn, user: string, spending: Spending): void {
+  turn.state.spending.set(user, spending)
+  turn.write(SPENDING.put(user, spending))
+}
+
+/** Units that the limit of a user leaves for this month; undefined without a limit. */
+export function limitLeft({ state, now }: Turn, user: string): bigint | undefined {
+  const spending = spendingOf(state, user)
+  if (spending.limit === undefined) return undefined
+  const left = spending.limit - spentIn(spending, now)
+  return left > 0n ? left : 0n
+}
+
+/** @throws NS_E_FUNDS when the user's limit leaves less than this for the month */
+export function checkLimit(turn: Turn, user: string, units: bigint): void {
+  const left = limitLeft(turn, user)
+  if (left === undefined || left >= units) return
+  throw new NightshiftError('NS_E_FUNDS', limitText(turn, user), { remedy: limitRemedy(user) })
+}
+
+export function limitText({ state, now }: Turn, user: string): string {
+  const spending = spendingOf(state, user)
+  const limit = formatByc(spending.limit ?? 0n)
+  const spent = formatByc(spentIn(spending, now))
+  return `the jobs of ${user} may cost ${limit} BYC a month, and have taken ${spent} BYC in ${monthOf(now)}`
+}
+
+export function limitRemedy(user: string): string {
+  return (
+    'wait for the next month, or have an administrator raise the limit: ' +
+    `nightshift user change ${user} --monthly-limit BYC`
+  )
+}

@@ -1,0 +1,331 @@
+import { escrowAccount, MINT, peerAccount, sumIdOf } from '../ledger/accounts.ts'
+import type { Transfer } from '../ledger/journal-entry.ts'
+import { asksToSettle, BASE_CREDIT, creditLimit } from '../ledger/payment-channel.ts'
+import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
+import { payFor, priceFor } from '../../market/pricing.ts'
+import { type Attempt, attemptsIn, become, hostOf, listSize, type RevealedAttempt } from '../../coordinator/attempt.ts'
+import { setChunkState } from '../../coordinator/scheduling/attempts.ts'
+import { workersThere } from '../../verification/collusion/credit.ts'
+import { calibrationOf, timesShown } from '../../coordinator/scheduling/estimates.ts'
+import { COALITION, independentAmong, isAdaptive } from '../../coordinator/scheduling/trust.ts'
+import { type Chunk, chunksAt, idOf, type Job } from '../../coordinator/job-state.ts'
+import type { CoordinatorState } from '../../coordinator/state.ts'
+import { SHORT_LIST } from '../../coordinator/tables.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+
+/** A verified result is paid after this long at the latest. */
+export const SETTLE_AFTER_MS = 15 * 60_000
+/** Verified chunks of one job that may wait to be paid. Their attempts are kept in memory until then. */
+const MOST_UNPAID = 2048
+/** Files in their results, of all jobs together. */
+const MOST_UNPAID_FILES = 1_000_000
+/** Holds that one ledger entry posts or reduces. */
+const TRANSFERS_PER_ENTRY = 256
+
+/**
+ * A chunk has its result, and its workers are owed their price. They are paid with the job's last chunk, after a
+ * quarter of an hour, or when one of them is owed half of the credit it gives, whichever is first. Until then a result
+ * that proves wrong is not paid.
+ */
+export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
+  const owed = attemptsToPay(chunk)
+  if (owed.length === 0 && !job.late.has(chunk.index)) {
+    settleChunks(turn, job, [chunk])
+    return
+  }
+  chunk.storedAt = turn.now
+  addUnpaid(turn.state, job, chunk)
+  for (const { worker } of owed) {
+    const settled = turn.state.ledger.account(peerAccount(worker)).creditsPosted
+    if (asksToSettle(turn.state.unpaid.get(worker) ?? 0n, creditLimit(BASE_CREDIT, settled, 0n)))
+      settleWorker(turn, worker)
+  }
+  if (job.unpaid.size > MOST_UNPAID || isOneListTooMany(turn.state, chunk)) settleJob(turn, job)
+}
+
+function isOneListTooMany({ openJobs }: CoordinatorState, newest: Chunk): boolean {
+  // short ones are bounded by their number
+  if (filesIn(newest) <= SHORT_LIST) return false
+  let files = 0
+  for (const job of openJobs) for (const chunk of chunksAt(job, job.unpaid)) files += filesIn(chunk)
+  return files > MOST_UNPAID_FILES
+}
+
+function filesIn({ attempts }: Chunk): number {
+  return attempts.reduce((sum, { result }) => sum + listSize(result?.files), 0)
+}
+
+/**
+ * Of results of one chunk, none is paid for more than so many times what half of them took: machines differ, claims
+ * too.
+ */
+const MOST_MEDIANS = 4
+
+/**
+ * Sets what the workers of an accepted result are paid: by the time it took them, within what was agreed. The rest of
+ * what was held for them is free again.
+ */
+export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
+  const accepted = attemptsIn(chunk, 'VERIFIED').filter(({ own, holdId }) => own === true || holdId !== '')
+  const times = accepted.map(shownMs).sort((a, b) => a - b)
+  // before these runs count for their hosts: one chunk may well be long
+  const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
+  for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
+  const [only] = accepted
+  const half = Math.min(vouched, times[Math.floor((times.length - 1) / 2)] ?? 0)
+  const mostMs = MOST_MEDIANS * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
+  const released: Transfer[] = []
+  for (const attempt of accepted) {
+    if (attempt.mostMs === undefined) continue
+    const ran = ranMs(attempt)
+    // else a member with many short chunks would have long ones for next to nothing: own machines give any credit
+    const isBelieved = ran <= mostMs || turn.state.ownMachines.has(attempt.worker)
+    const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, surelyPaidMs(turn.state, job, ran)))
+    released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
+    delete attempt.mostMs
+  }
+  if (released.length > 0) turn.book({ key: `pay:${job.record.id}/${chunk.index}`, transfers: released })
+}
+
+/** Paid of a run until enough hosts have shown their time: a worker counts less than a quarter as a loss. */
+const SURE_PART = 1 / 3
+
+/**
+ * The time that is paid whatever a coalition shows. With quick machines it would have the others work for nothing,
+ * until they give the coordinator no more credit.
+ */
+function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
+  const all = workersThere(state, job)
+  const shown = timesShown(job, all)
+  // unlike `usualMsOf` the quicker of two: the other may have slept
+  const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
+  return usual === undefined ? SURE_PART * ran : MOST_MEDIANS * usual
+}
+
+/**
+ * What the only result of a chunk would have taken others: the time it took its worker, by how the pace of that worker
+ * compares with theirs. Else one that is believed alone could sleep for as long as a task may run, and be paid for it.
+ */
+function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
+  const paceAt = (worker: string, host: string): number =>
+    Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
+  const pace = paceAt(attempt.worker, hostOf(attempt))
+  // a run that is longer still adds no more to the pace, and one in many hardly any
+  const tookMs = Math.min(ranMs(attempt), PACE_RANGE[1] * Math.max(1, job.durations.value))
+  if (pace <= MOST_MEDIANS) return tookMs
+  // each host has one, however many keys it has
+  const hosts = new Map(workersThere(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
+  const usual = [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)] ?? pace
+  return tookMs * Math.min(1, usual / pace)
+}
+
+/**
+ * The time for which a run vouches: less where its host takes far longer than others on average. Else two hosts could
+ * sleep on the same chunks, and each be paid by the time of the other.
+ */
+function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
+  const meanAt = (host: string): number => job.paidTimes.get(host)?.meanMs ?? job.durations.value
+  const mean = meanAt(hostOf(attempt))
+  if (mean <= MOST_MEDIANS * job.durations.value) return shownMs(attempt)
+  const means = [...new Set(workersThere(state, job).map(hostOf))].map(meanAt).sort((a, b) => a - b)
+  const usual = means[Math.floor(means.length / 2)] ?? mean
+  return shownMs(attempt) * Math.min(1, usual / mean)
+}
+
+function shownMs(attempt: Attempt): number {
+  return Math.max(ranMs(attempt), leastMs(attempt))
+}
+
+/** A worker chooses when its files come, and could have quick results mend its own pace before slow ones are paid. */
+function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): void {
+  const before = paidPaces.get(hostOf(attempt)) ?? 1
+  paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
+  const { meanMs = 0, count = 0 } = paidTimes.get(hostOf(attempt)) ?? {}
+  paidTimes.set(hostOf(attempt), { meanMs: (meanMs * count + shownMs(attempt)) / (count + 1), count: count + 1 })
+}
+
+/**
+ * Frees what finished tasks cannot be paid any more, before their results are accepted: that may take further runs, and
+ * the money for these. True when there was any.
+ */
+export function releaseUnused(turn: Turn, job: Job): boolean {
+  const released: Transfer[] = []
+  for (const chunk of chunksAt(job, job.active)) {
+    const before = released.length
+    for (const attempt of attemptsIn(chunk, 'COMMITTED', 'REVEALED')) {
+      const { commitment, holdId, leasedAt, mostMs } = attempt
+      if (holdId === '' || commitment === undefined || mostMs === undefined) continue
+      const heldMs = Math.max(1, commitment.at - leasedAt)
+      // rounded down: a slightly higher rate could pay more than was agreed, and the worker takes no such receipt
+      const pay = priceFor(attempt.price, mostMs, heldMs) || 1n
+      if (pay >= attempt.price) continue
+      released.push(...lowerPrice(job, chunk, attempt, pay))
+      attempt.mostMs = heldMs
+    }
+    if (released.length > before) turn.saveChunk(job, chunk)
+  }
+  bookInParts(turn, `unused:${job.record.id}`, released)
+  return released.length > 0
+}
+
+/** Lowers what an attempt is paid, and frees what is held beyond that. Nothing is held for own machines. */
+function lowerPrice({ record }: Job, chunk: Chunk, attempt: Attempt, price: bigint): readonly Transfer[] {
+  const { holdId, epoch, own } = attempt
+  const amount = attempt.price - price
+  attempt.price = price
+  if (amount === 0n || own === true) return []
+  return [{ kind: 'reduce', holdId, amount, ref: { job: record.id, chunk: chunk.index, epoch } }]
+}
+
+function bookInParts(turn: Turn, what: string, transfers: readonly Transfer[]): void {
+  for (let from = 0; from < transfers.length; from += TRANSFERS_PER_ENTRY)
+    turn.book({
+      key: `${what}:${turn.state.ledger.head.seq}`,
+      transfers: transfers.slice(from, from + TRANSFERS_PER_ENTRY)
+    })
+}
+
+/** The time a worker says that it ran, if it had the chunk for so long. */
+function ranMs({ usage, leasedAt, commitment }: Attempt): number {
+  return Math.max(0, Math.min(usage?.wallMs ?? 0, (commitment?.at ?? leasedAt) - leasedAt))
+}
+
+/** For the way of a lease and of its commitment, milliseconds. */
+const WAY_MS = 1000
+
+/**
+ * The least that a run counts as when others are measured by it. Else a worker that says it took no time has those
+ * beside it work for nothing, until they give the coordinator no more credit and leave the job to its accomplices.
+ */
+function leastMs({ leasedAt, commitment, ahead }: Attempt): number {
+  return ((commitment?.at ?? leasedAt) - leasedAt - WAY_MS) / (1 + ahead)
+}
+
+/** Adds a stored chunk to those that are to be paid. */
+export function addUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
+  job.unpaid.add(chunk.index)
+  for (const attempt of attemptsToPay(chunk)) oweWorker(state, job, attempt)
+}
+
+/** A worker is owed its price for a stored chunk. Own machines are owed nothing. */
+export function oweWorker(state: CoordinatorState, job: Job, { worker, price, own }: Attempt): void {
+  if (price === 0n || own === true) return
+  state.unpaid.set(worker, (state.unpaid.get(worker) ?? 0n) + price)
+  job.owed += price
+}
+
+/** Takes a chunk out again: it is paid, or its result does not count any more. */
+export function removeUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
+  if (!job.unpaid.delete(chunk.index)) return
+  for (const { worker, price } of attemptsToPay(chunk)) {
+    const left = (state.unpaid.get(worker) ?? 0n) - price
+    if (left > 0n) state.unpaid.set(worker, left)
+    else state.unpaid.delete(worker)
+    job.owed -= price
+  }
+}
+
+/** Pays the chunks that were verified long enough ago. */
+export function settleDue(turn: Turn, job: Job): void {
+  const due: Chunk[] = []
+  for (const index of job.unpaid) {
+    const chunk = job.chunks[index]
+    if (chunk === undefined) continue
+    if (turn.now - (chunk.storedAt ?? 0) < SETTLE_AFTER_MS) break
+    if (job.late.has(index)) continue
+    due.push(chunk)
+  }
+  settleChunks(turn, job, due)
+}
+
+/** Pays everything a job owes. */
+export function settleJob(turn: Turn, job: Job): void {
+  settleChunks(turn, job, unpaidOf(job))
+  countOwnWork(turn, job)
+}
+
+/**
+ * The work of own machines is counted like any other and costs nothing: one sum for each of them, not for each chunk.
+ */
+function countOwnWork(turn: Turn, job: Job): void {
+  const { record } = job
+  const { seq } = turn.state.ledger.head
+  const transfers = Object.entries(record.ownUncounted).flatMap(([worker, amount]): Transfer[] => {
+    const holdId = sumIdOf(record.id, worker, seq)
+    const ref = { job: record.id, note: 'own machine' }
+    return [
+      { kind: 'hold', holdId, debit: MINT, credit: peerAccount(worker), amount, ref },
+      { kind: 'post', holdId, ref }
+    ]
+  })
+  if (transfers.length === 0) return
+  turn.book({ key: `own:${record.id}:${seq}`, transfers })
+  record.ownUncounted = {}
+  turn.saveJob(job)
+}
+
+/** Pays everything a worker is owed, whatever the job. */
+export function settleWorker(turn: Turn, worker: string): void {
+  const { openJobs, ownMachines, unpaid } = turn.state
+  // a worker may ask as often as it likes
+  if (!unpaid.has(worker) && !ownMachines.has(worker)) return
+  for (const job of openJobs) {
+    settleChunks(
+      turn,
+      job,
+      unpaidOf(job).filter(chunk => attemptsToPay(chunk).some(attempt => attempt.worker === worker))
+    )
+    if (job.record.ownUncounted[worker] !== undefined) countOwnWork(turn, job)
+  }
+}
+
+/** Posts the holds of the workers that gave the accepted value: once, in the batch that decides the chunks. */
+function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
+  const { record } = job
+  const holds = chunks.flatMap(chunk =>
+    attemptsToPay(chunk).map(({ holdId, epoch }) => ({
+      kind: 'post' as const,
+      holdId,
+      ref: { job: record.id, chunk: chunk.index, epoch }
+    }))
+  )
+  bookInParts(turn, `settle:${escrowAccount(record.id)}`, holds)
+  for (const chunk of chunks) {
+    removeUnpaid(turn.state, job, chunk)
+    for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
+      become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
+      // its files are listed with the chunk
+      if (attempt.result.value === chunk.value) delete attempt.result.files
+      record.spent += attempt.price
+      if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
+      if (attempt.own !== true) continue
+      record.ownWork += attempt.price
+      record.ownUncounted[attempt.worker] = (record.ownUncounted[attempt.worker] ?? 0n) + attempt.price
+    }
+    setChunkState(job, chunk, 'DECIDED')
+    record.decided++
+    notePaid(turn.state, job, chunk)
+    turn.saveChunk(job, chunk)
+  }
+}
+
+/** Remembers on whose word a chunk was paid, where reputation decided that: see verification/paid-results.ts. */
+export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
+  const supporters = attemptsIn(chunk, 'SETTLED')
+  if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return
+  for (const name of new Set(supporters.flatMap(supporter => [supporter.worker, hostOf(supporter)]))) {
+    const paid = job.paidChunks.get(name)
+    if (paid === undefined) job.paidChunks.set(name, [chunk.index])
+    else paid.push(chunk.index)
+  }
+}
+
+/** Attempts that gave the accepted value. Runs of the coordinator and of own machines cost nothing. */
+function attemptsToPay(chunk: Chunk): readonly Attempt[] {
+  return attemptsIn(chunk, 'VERIFIED').filter(({ holdId }) => holdId !== '')
+}
+
+/** Chunks to be paid. A chunk that waits for a late result is paid with it. */
+function unpaidOf(job: Job): readonly Chunk[] {
+  return chunksAt(job, job.unpaid).filter(({ index }) => !job.late.has(index))
+}

@@ -1,0 +1,46 @@
+import { type Reason, reason } from '../../model/reasons.ts'
+import type { Signer } from '../../model/services.ts'
+import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
+
+/**
+ * One start of a coordinator, signed by it. `incarnation` counts its starts and
+ * is stored. `bootId` is random, so that two processes on copies of one data
+ * folder can be told apart.
+ */
+export interface Incarnation {
+  readonly incarnation: number
+  /** hex, 16 bytes */
+  readonly bootId: string
+  /** hex */
+  readonly signature: string
+}
+
+export function signIncarnation(incarnation: number, bootId: string, signer: Signer): Incarnation {
+  const signature = signDocument('incarnation', { peer: signer.self, incarnation, bootId }, signer)
+  return { incarnation, bootId, signature }
+}
+
+export function incarnationIsValid(
+  peer: string,
+  { incarnation, bootId, signature }: Incarnation,
+  signer: Pick<Signer, 'verify'>
+): boolean {
+  return isSignedBy(peer, 'incarnation', { peer, incarnation, bootId }, signature, signer)
+}
+
+/** Why a start of a coordinator may not take over from the one a worker has `seen` last; undefined when it may. */
+export function takeoverProblem(seen: Incarnation | undefined, next: Incarnation): Reason | undefined {
+  if (seen === undefined || next.incarnation > seen.incarnation) return undefined
+  if (next.incarnation < seen.incarnation) {
+    return reason(
+      'STALE_INCARNATION',
+      `it is start ${next.incarnation} of this coordinator, start ${seen.incarnation} was obeyed here before`
+    )
+  }
+  if (next.bootId === seen.bootId) return undefined
+  return reason(
+    'TWO_COORDINATORS',
+    `two processes say they are start ${next.incarnation} of this coordinator: ` +
+      `${seen.bootId.slice(0, 8)} was obeyed here before, this one is ${next.bootId.slice(0, 8)}`
+  )
+}

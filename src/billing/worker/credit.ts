@@ -1,0 +1,344 @@
+import { withBigints } from '../../kernel/collection.ts'
+import { stored } from '../../kernel/stored.ts'
+import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
+import { type AgreedPay, payFor } from '../../market/pricing.ts'
+import { formatByc } from '../../model/bytechip.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
+import { SHARED_ADDRESS } from '../../protocol/transport.ts'
+import type { FinishedAttempt, WorkerAttempt } from '../../worker/attempts.ts'
+import {
+  chargedFor,
+  EARNINGS,
+  forgetFirst,
+  hasPaid,
+  paidBy,
+  recordOf,
+  saveRecord
+} from '../../worker/coordinator-records.ts'
+import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
+import type { Outstanding } from '../../worker/tally.ts'
+
+/** Pay for a chunk that takes as long as those of its coordinator usually do. */
+export function expectedPay(state: WorkerState, coordinator: string, agreed: AgreedPay): bigint {
+  return payFor(agreed, state.queue.runMs(chargedFor(state, coordinator)))
+}
+
+/** What a coordinator owes this worker, and may owe, as far as that counts for the jobs of one user. */
+interface Credit extends Outstanding {
+  /** units. It grows with what was paid for accepted work: a receipt for anything else costs its signer nothing */
+  readonly limit: bigint
+  /** work for nothing that has lowered the limit, units */
+  readonly lost: bigint
+  /** the member whose jobs do not count */
+  readonly apart: string | undefined
+}
+
+type Books = Pick<WorkerTurn, 'state' | 'now' | 'tally'>
+
+/**
+ * A member can leave any result unpaid, at no cost. So the largest debt of a member does not count for other users.
+ * A coordinator that makes its members up has its credit twice, and no more.
+ * @param member whose job it is about; undefined: the owner's, or none
+ * @param charged where it was when it gave a lease, as it may have left
+ */
+export function creditFor(
+  books: Books,
+  coordinator: string,
+  member?: string,
+  charged = chargedFor(books.state, coordinator)
+): Credit {
+  const { state, now, tally } = books
+  const losses = membersLosses(state, coordinator, now)
+  const debts = new Map(losses)
+  for (const { member: other, exposure, promised } of tally.partsOf(coordinator))
+    if (other !== undefined) debts.set(other, (debts.get(other) ?? 0n) + exposure + promised)
+  let [apart, debt]: [string | undefined, bigint] = [undefined, 0n]
+  for (const [other, units] of debts) if (other !== member && units > debt) [apart, debt] = [other, units]
+  const paid = paidBy(state, coordinator)
+  const spared = apart === undefined ? 0n : (losses.get(apart) ?? 0n)
+  const lost = lossBy(state, { coordinator, charged }, now, spared)
+  return {
+    ...tally.outstanding(coordinator, apart),
+    limit: creditLimit(state.config.creditLimit, paid, lost),
+    lost,
+    apart
+  }
+}
+
+/**
+ * Work that a coordinator had for nothing. One that is new answers for all keys of its host, because they cost nothing.
+ * @param spared so much of it does not count
+ */
+function lossBy(state: WorkerState, { coordinator, charged }: Charged, now: number, spared: bigint): bigint {
+  const loss = ownLoss(state, coordinator, now) - spared
+  const host = state.hostLosses.get(charged)
+  const ofHost = host !== undefined && isNew(state, coordinator) && now < host.until ? host.units - spared : 0n
+  const ofEach = ofHost / hostsAt(charged)
+  return ofEach > loss ? ofEach : loss
+}
+
+/** Members of one coordinator whose losses are remembered, those with the largest. */
+const MOST_MEMBERS = 8
+
+function membersLosses(state: WorkerState, coordinator: string, now: number): Map<string, bigint> {
+  const { lostBy = [], lostAt = 0 } = recordOf(state, coordinator)
+  return new Map(Math.abs(now - lostAt) < LOSS_MS ? lostBy.map(([member, units]) => [member, BigInt(units)]) : [])
+}
+
+/**
+ * After a day a coordinator has at least the credit of a new key again. Any user of an honest one can make it lose more
+ * than that, and then it could never pay again.
+ */
+function ownLoss(state: WorkerState, coordinator: string, now: number): bigint {
+  const { unpaidLoss, lostAt = 0 } = recordOf(state, coordinator)
+  const earned = paidBy(state, coordinator) / 2n
+  return Math.abs(now - lostAt) < LOSS_MS || unpaidLoss < earned ? unpaidLoss : earned
+}
+
+/** Hosts that an address counts as which many may have. One that never pays must not keep all others there out. */
+const HOSTS_AT_SHARED = 4n
+
+function hostsAt(charged: string): bigint {
+  return charged.startsWith(SHARED_ADDRESS) ? HOSTS_AT_SHARED : 1n
+}
+
+/** How long a coordinator, and the others of its host, may have less credit than a new key for its losses. */
+const LOSS_MS = 24 * 3600 * 1000
+
+/** A coordinator had work for nothing: that lowers its credit. It may have left before the work was done. */
+export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Charged, units: bigint): void {
+  const { state, now } = turn
+  // what its owner took back was for its owner
+  if (isOwn(state, coordinator)) return
+  const losses = membersLosses(state, coordinator, now)
+  if (member !== undefined) losses.set(member, (losses.get(member) ?? 0n) + units)
+  const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
+  const lostBy = largest.map(([who, lost]) => [who, String(lost)] as const)
+  saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now, lostBy })
+  // some tasks of a large one fail each day, and would keep all new ones at its host or relay out for good
+  if (charged !== coordinator && isNew(state, coordinator)) addForADay(turn, state.hostLosses, charged, units)
+}
+
+type Charged = Pick<WorkerAttempt, 'coordinator' | 'charged' | 'member'>
+
+function addForADay({ now }: WorkerTurn, sums: WorkerState['hostLosses'], host: string, units: bigint): void {
+  const before = sums.get(host)
+  const sum = (before !== undefined && now < before.until ? before.units : 0n) + units
+  sums.set(host, { units: sum > 0n ? sum : 0n, until: now + LOSS_MS })
+}
+
+/** Notes what a coordinator owes for results that it counts in sums. */
+export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigint): void {
+  const { state } = turn
+  const more = units - recordOf(state, coordinator).owedInSum
+  saveRecord(turn, coordinator, { owedInSum: units })
+  if (more < 0n || isNew(state, coordinator))
+    addForADay(turn, state.newcomersSums, chargedFor(state, coordinator), more)
+}
+
+/**
+ * True until a coordinator has paid its first credit back, and again once it had too much for nothing. Those of this
+ * machine's owner never are.
+ */
+export function isNew(state: WorkerState, coordinator: string): boolean {
+  const { unpaidLoss } = recordOf(state, coordinator)
+  return !isOwn(state, coordinator) && paidBy(state, coordinator) - 2n * unpaidLoss < state.config.creditLimit
+}
+
+export function isOwn({ config }: WorkerState, coordinator: string): boolean {
+  return config.own?.has(coordinator) === true
+}
+
+/** New coordinators that are remembered while they are away: their keys cost nothing. */
+const MOST_REMEMBERED = 1000
+/** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
+const COVERS_AS_ONE = 128
+
+export function forgetNewcomers(turn: WorkerTurn): void {
+  const { state } = turn
+  const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
+  forgetFirst(turn, MOST_REMEMBERED, (peer, { channel }) => {
+    const isSpared = busy.has(peer) || isOwn(state, peer) || hasPaid(state, peer)
+    return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_AS_ONE)
+  })
+}
+
+/**
+ * New coordinators may owe as much together as so many of them alone, and those of one host as much as one: their keys
+ * cost nothing. Each further host has one task at a time, or as much as that part of the credit: a few hosts that never
+ * pay must not keep all others out.
+ */
+const MOST_NEW = 8n
+
+/** What all coordinators have here, but for the jobs of the member that this one has set apart. */
+function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: Credit) {
+  return apart === undefined ? parts : parts.filter(part => part.coordinator !== coordinator || part.member !== apart)
+}
+
+/** Why a new coordinator has to wait for others of that kind. */
+function newcomersProblem(
+  { state, now, tally }: WorkerTurn,
+  { coordinator, charged }: Charged,
+  credit: Credit,
+  price: bigint
+): Reason | undefined {
+  const base = state.config.creditLimit
+  if (!isNew(state, coordinator)) return undefined
+  const owed = new Map<string, bigint>()
+  const add = (charged: string, units: bigint) => owed.set(charged, (owed.get(charged) ?? 0n) + units)
+  for (const [host, { units, until }] of state.newcomersSums) if (now < until) add(host, units)
+  for (const part of partsBeside(tally, coordinator, credit))
+    if (part.isNew) add(part.charged, part.exposure + part.promised)
+  const ofHost = owed.get(charged) ?? 0n
+  const mostAt = (host: string): bigint => base * hostsAt(host)
+  if (beyondCredit(ofHost, price, mostAt(charged))) return newcomersReason(' on its host', ofHost, mostAt(charged))
+  if (charged !== coordinator && !beyondCredit(ofHost, price, base / MOST_NEW)) return undefined
+  // one that offers any price, and never pays it, counts as its host may owe
+  const ofAll = [...owed].reduce((sum, [host, units]) => sum + (units < mostAt(host) ? units : mostAt(host)), 0n)
+  return beyondCredit(ofAll, price, base * MOST_NEW) ? newcomersReason('', ofAll, base * MOST_NEW) : undefined
+}
+
+function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
+  return reason(
+    'CREDIT_LIMIT',
+    `coordinators that are new here${where} owe ${formatByc(owed)} BYC together, ` +
+      `and may owe ${formatByc(most)} BYC: this one has to wait until they have paid`
+  )
+}
+
+/**
+ * Why this worker takes no further chunk at this price from a coordinator; undefined when it does. Its owner's may owe
+ * any sum: else a large machine with long tasks would run but a few of them at a time.
+ */
+export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint): Reason | undefined {
+  const { coordinator, member, charged } = debtor
+  if (isOwn(turn.state, coordinator)) return undefined
+  const credit = creditFor(turn, coordinator, member, charged)
+  const { exposure, promised, limit, lost } = credit
+  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, debtor, credit, price)
+  const losses =
+    lost === 0n ? '' : `, less for ${formatByc(lost)} BYC of work that it, or another of its host, never paid`
+  return reason(
+    'CREDIT_LIMIT',
+    `finished and unpaid: ${formatByc(exposure)} BYC, leased: ${formatByc(promised)} BYC; ` +
+      `a chunk for ${formatByc(price)} BYC more would be beyond this worker's limit ` +
+      `of ${formatByc(limit)} BYC for this coordinator${losses}: settle what is owed`
+  )
+}
+
+/**
+ * True when this worker takes one chunk beyond the credit of a coordinator. Its results are paid once others have
+ * checked them, and these may all wait for the same. The strangers of one host have one such run together.
+ */
+export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: string | undefined): boolean {
+  const { state, now, tally } = turn
+  const credit = creditFor(turn, coordinator, member)
+  const charged = chargedFor(state, coordinator)
+  const { units = 0n, until = 0 } = state.newcomersSums.get(charged) ?? {}
+  return (
+    credit.unpaid > 0 &&
+    credit.limit > 0n &&
+    // a result that was counted in a sum is gone, and would make room for the next, also of another key
+    recordOf(state, coordinator).owedInSum === 0n &&
+    (units === 0n || now >= until) &&
+    !partsBeside(tally, coordinator, credit).some(
+      part => part.extraRuns > 0 && (part.charged === charged || part.coordinator === coordinator)
+    )
+  )
+}
+
+/** Why a coordinator that owed too much is still rejected; undefined once it has paid enough or its time is over. */
+export function debtProblem(turn: WorkerTurn, coordinator: string): Reason | undefined {
+  const { state, now } = turn
+  const { rejectedUntilMs } = recordOf(state, coordinator)
+  const { exposure, limit } = creditFor(turn, coordinator)
+  return rejectedUntilMs > now && exposure >= limit ? debtReason(exposure, limit, rejectedUntilMs - now) : undefined
+}
+
+export function debtReason(exposure: bigint, limit: bigint, forMs: number): Reason {
+  return reason(
+    'CREDIT_LIMIT',
+    `${formatByc(exposure)} BYC are unpaid, the limit is ${formatByc(limit)} BYC: ` +
+      `rejected for ${Math.ceil(forMs / 60_000)} min, or until it has paid`
+  )
+}
+
+/**
+ * A result that the coordinator saw or accepted, and that ends unpaid, shrinks its credit, whatever the reason: a
+ * second key of it can sign any evidence, and a user of it can cause any other.
+ */
+export function countLoss(turn: WorkerTurn, attempt: WorkerAttempt): void {
+  if (attempt.state === 'REVEALED' || attempt.state === 'ACCEPTED') addLoss(turn, attempt, attempt.price)
+  else if (attempt.state === 'COMMITTED') addWaste(turn, attempt, attempt.price)
+}
+
+/** A coordinator that pays less than this part of what the time comes to has its credit lowered by the difference. */
+const FAIR_PART = 4n
+
+/**
+ * A task ran, and its coordinator saw no result. An app can print its answer and then fail, so that lowers the credit
+ * too; by a part only, as honest apps fail and honest jobs are aborted.
+ */
+export function addWaste(turn: WorkerTurn, task: Charged, units: bigint): void {
+  addLoss(turn, task, (units + FAIR_PART - 1n) / FAIR_PART)
+}
+
+/** Notes what a coordinator pays for a result, and what it should have. It cannot pay more than was agreed. */
+export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigint): void {
+  const { coordinator, id, price } = attempt
+  if (amount >= price) return
+  turn.state.attempts.setPrice(attempt, amount)
+  if (amount * FAIR_PART >= price) return
+  const text = `paid ${formatByc(amount)} BYC for work that comes to ${formatByc(price)} BYC`
+  turn.warn(text, { coordinator, ...id })
+  addLoss(turn, attempt, price - amount)
+}
+
+/** What came of the work for one coordinator, or of one day. */
+export interface Earnings {
+  /** price of the accepted results, units */
+  readonly amount: bigint
+  readonly accepted: number
+  readonly rejected: number
+  /** how long the tasks of the accepted ones took, milliseconds */
+  readonly ranMs: number
+}
+
+/** by date, in UTC; a little over a year */
+export const DAYS = stored('day').collection<Earnings>(withBigints('amount'))
+
+const NOTHING: Earnings = { amount: 0n, accepted: 0, rejected: 0, ranMs: 0 }
+const MOST_DAYS = 400
+
+/** Counts work that a coordinator accepted or rejected. Receipts say whether it was paid. */
+export function countEarnings(turn: WorkerTurn, coordinator: string, more: Partial<Earnings>): void {
+  const { earnings, days } = turn.state
+  const ofCoordinator = sumOf(earnings.get(coordinator), more)
+  earnings.set(coordinator, ofCoordinator)
+  turn.write(EARNINGS.put(coordinator, ofCoordinator))
+  const date = dateOf(turn.now)
+  const ofDay = sumOf(days.get(date), more)
+  days.set(date, ofDay)
+  turn.write(DAYS.put(date, ofDay))
+  for (const old of [...days.keys()].sort().slice(0, -MOST_DAYS)) {
+    days.delete(old)
+    turn.write(DAYS.delete(old))
+  }
+}
+
+function sumOf(before: Earnings = NOTHING, more: Partial<Earnings>): Earnings {
+  return {
+    amount: before.amount + (more.amount ?? 0n),
+    accepted: before.accepted + (more.accepted ?? 0),
+    rejected: before.rejected + (more.rejected ?? 0),
+    ranMs: before.ranMs + (more.ranMs ?? 0)
+  }
+}
+
+export function earningsToday(state: WorkerState, now: number): Earnings {
+  return state.days.get(dateOf(now)) ?? NOTHING
+}
+
+function dateOf(now: number): string {
+  return new Date(now).toISOString().slice(0, 10)
+}

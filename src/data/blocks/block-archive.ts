@@ -1,0 +1,138 @@
+import { mkdir, mkdtemp, readdir, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { createGunzip } from 'node:zlib'
+import pLimit from 'p-limit'
+import { pack } from 'tar-stream'
+import type { Block } from '../../model/block.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { checkRelativePath } from '../../model/paths.ts'
+import { DiskReserve, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
+import { removeFolder } from '../../fs/remove-tree.ts'
+import { tarReader } from '../../fs/tar-reader.ts'
+import { BUNDLE_LIMITS } from './block-folder.ts'
+
+/** Names that tools of some systems add beside the files. */
+const IGNORED = /(^|\/)(\._|\.DS_Store$|PaxHeader)/
+
+/** What a folder takes of the disk, bytes, and how many are in each other. A small archive can name millions. */
+const [FOLDER_BYTES, MAX_DEPTH] = [4096, 64]
+/** As many as a worker takes, with app/ and the one around it. */
+const MOST_FOLDERS = BUNDLE_LIMITS.files + 2
+
+/** Small archives of many senders may unpack to more than the disk has. */
+const oneAtATime = pLimit(1)
+
+/**
+ * Unpacks a tar of a block's folder, gzipped or not, and gives the folder to `use`; then it is removed.
+ * @param gone aborts when its sender has gone: a small one can take minutes, and those of all users wait for it
+ * @throws NS_E_BLOCK_INVALID when it is no tar, NS_E_PATH_UNSAFE, NS_E_TOO_LARGE, NS_E_DISK
+ */
+export async function withBlockArchive<T>(
+  archive: Uint8Array,
+  use: (dir: string) => Promise<T>,
+  gone?: AbortSignal
+): Promise<T> {
+  return await oneAtATime(async () => {
+    gone?.throwIfAborted()
+    return await withFolderOf(archive, use, gone)
+  })
+}
+
+async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promise<T>, gone?: AbortSignal): Promise<T> {
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-'))
+  try {
+    await unpack(archive, dir, gone)
+    return await use(await blockFolderIn(dir))
+  } finally {
+    await removeFolder(dir)
+  }
+}
+
+/** A small archive may unpack to years of nothing. */
+async function* bounded(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let size = 0
+  for await (const part of data) {
+    size += part.length
+    // each file has a header
+    if (size > 2 * BUNDLE_LIMITS.bytes) throw tooLarge()
+    yield part
+  }
+}
+
+function tooLarge(): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or folders, or too large or deep ones')
+}
+
+async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Promise<void> {
+  const isGzip = archive[0] === 0x1f && archive[1] === 0x8b
+  const entries = tarReader()
+  const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
+  let [files, bytes] = [0, 0]
+  const folders = new Set<string>()
+  const data = Readable.from([archive])
+  const feeding = isGzip ? pipeline(data, createGunzip(), bounded, entries) : pipeline(data, entries)
+  feeding.catch(() => undefined)
+  try {
+    for await (const entry of entries) {
+      gone?.throwIfAborted()
+      const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/(?<!\/)\/+$/, '')
+      if (entry.header.type === 'file' && path !== '' && !IGNORED.test(path)) {
+        const { size = 0 } = entry.header
+        const depth = path.split('/').length
+        bytes += size
+        if (++files > BUNDLE_LIMITS.files || bytes > BUNDLE_LIMITS.bytes || depth > MAX_DEPTH) throw tooLarge()
+        await reserve.admit(size + depth * FOLDER_BYTES)
+        const target = join(dir, checkRelativePath(path))
+        for (let at = dirname(path); at !== '.' && !folders.has(at); at = dirname(at)) folders.add(at)
+        if (folders.size > MOST_FOLDERS) throw tooLarge()
+        await mkdir(dirname(target), { recursive: true })
+        // a pipeline would not hear of an entry that has broken off by now, and keep its file open for good
+        await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })
+      } else entry.resume()
+    }
+    await feeding
+  } catch (thrown) {
+    // such an entry does not say why
+    const isBroken = (thrown as NodeJS.ErrnoException).code === 'STREAM_DESTROYED'
+    const error = isBroken
+      ? await feeding.then(
+          () => thrown,
+          (why: unknown) => why
+        )
+      : thrown
+    if (error instanceof NightshiftError) throw error
+    throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is no tar of a block's folder: ${errorMessage(error)}`, {
+      remedy: 'send the folder with manifest.json and app/ as a tar, in base64',
+      cause: error
+    })
+  }
+}
+
+/** Some tools pack the files, others the folder with them. */
+async function blockFolderIn(dir: string): Promise<string> {
+  const [only, ...others] = await readdir(dir, { withFileTypes: true })
+  return only?.isDirectory() === true && others.length === 0 && only.name !== 'app' ? join(dir, only.name) : dir
+}
+
+/** A block as a tar of its folder. It begins when it is read: an error without a reader would end the process. */
+export async function* blockArchive(
+  { manifest, files, paramsSchema }: Block,
+  open: (file: FileRef) => AsyncIterable<Uint8Array>
+): AsyncIterable<Uint8Array> {
+  const tar = pack()
+  const json = (name: string, value: object): void => {
+    tar.entry({ name }, `${JSON.stringify(value, null, 2)}\n`)
+  }
+  const packing = (async () => {
+    json('manifest.json', manifest)
+    if (paramsSchema !== undefined) json('schema.json', paramsSchema)
+    for (const file of files) await pipeline(open(file), tar.entry({ name: `app/${file.path}`, size: file.size }))
+    tar.finalize()
+  })()
+  packing.catch((error: unknown) => tar.destroy(error as Error))
+  yield* tar as AsyncIterable<Uint8Array>
+}

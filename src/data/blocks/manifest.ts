@@ -1,0 +1,179 @@
+import { join } from 'node:path'
+import { type Manifest, ManifestSchema } from '../../model/block.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { describeErrors } from '../../util/schema-errors.ts'
+import {
+  canonicalKeys,
+  isObject,
+  type JsonObject,
+  readJsonObject,
+  schemaCheck,
+  spellings,
+  toNumber
+} from './json-file.ts'
+
+/** The app folder supplies values that a manifest leaves out. */
+interface AppFolder {
+  /** files below `app/`, by their relative paths */
+  readonly files: readonly string[]
+}
+
+/**
+ * Reads manifest.json of a block folder in any published spelling: keys in any case, `id` for `name`, `image` for
+ * `container`, requirements at the top level, numbers as text.
+ *
+ * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID
+ */
+export async function readManifest(dir: string, app: AppFolder): Promise<Manifest> {
+  const path = join(dir, 'manifest.json')
+  const json = await readJsonObject(path, 'NS_E_MANIFEST_INVALID')
+  if (json === undefined) {
+    throw new NightshiftError('NS_E_MANIFEST_MISSING', `there is no manifest.json in ${dir}`, {
+      remedy: 'name the folder that holds manifest.json and app/, or make one with `nightshift app new`'
+    })
+  }
+  return normaliseManifest(json.value, json.text, app, path)
+}
+
+/**
+ * Brings a manifest into its one spelling and checks it.
+ *
+ * @param text the file as written, because a JSON number loses the zero of `1.0`
+ * @param path named in errors
+ */
+export function normaliseManifest(raw: JsonObject, text: string, app: AppFolder, path: string): Manifest {
+  try {
+    const manifest = gather(raw, text)
+    const entrypoint = entrypointOf(manifest['entrypoint'], app)
+    const platform = platformOf(manifest['platform'], manifest['platform_config'] as JsonObject, entrypoint)
+    // programs differ from machine to machine, and results of one's own machines need no second opinion
+    const determinism = platform === 'host' ? { determinism: 'none' } : {}
+    const candidate: unknown = { ...determinism, ...manifest, entrypoint, platform }
+    const errors = check(candidate)
+    if (errors !== undefined) throw new Error(describeErrors(errors))
+    return candidate as Manifest
+  } catch (error) {
+    throw new NightshiftError('NS_E_MANIFEST_INVALID', `${path}: ${errorMessage(error)}`, {
+      remedy: 'correct manifest.json; `nightshift app new` makes a valid one to compare with'
+    })
+  }
+}
+
+const TOP = spellings(Object.keys(ManifestSchema.properties), {
+  id: 'name',
+  kind: 'type',
+  config: 'platform_config',
+  requirements: 'device_requirements'
+})
+
+const PLATFORM_CONFIG = spellings(Object.keys(ManifestSchema.properties.platform_config.properties), {
+  image: 'container',
+  container_image: 'container'
+})
+
+const DEVICE = spellings(Object.keys(ManifestSchema.properties.device_requirements.properties), {
+  cpu: 'min_cpu',
+  cpus: 'min_cpu',
+  min_cpus: 'min_cpu',
+  min_cores: 'min_cpu',
+  memory: 'min_memory',
+  min_ram: 'min_memory',
+  disk: 'min_disk',
+  gpus: 'gpu',
+  min_gpu: 'gpu'
+})
+
+const check = schemaCheck(ManifestSchema)
+
+function gather(raw: JsonObject, text: string): JsonObject {
+  const top = canonicalKeys(raw, TOP)
+  const config = nested(top, 'platform_config', PLATFORM_CONFIG)
+  const device = nested(top, 'device_requirements', DEVICE)
+  if ('version' in top) top['version'] = versionOf(top['version'], text)
+  if (typeof top['type'] === 'string') top['type'] = kindOf(top['type'])
+  if (typeof top['determinism'] === 'string')
+    top['determinism'] = top['determinism'].trim().toLowerCase().replace(/_/g, '-')
+  for (const key of ['comparator', 'checker']) if (typeof top[key] === 'string') top[key] = relative(top[key])
+  for (const key of ['min_cpu', 'min_memory', 'min_disk']) {
+    if (key in device) device[key] = toNumber(device[key])
+  }
+  if (typeof device['gpu'] === 'string') device['gpu'] = device['gpu'] === '' ? [] : [device['gpu']]
+  return { ...withoutNull(top), platform_config: withoutNull(config), device_requirements: withoutNull(device) }
+}
+
+/** The section under `key`, with those of its keys that stand at the top level. */
+function nested(top: JsonObject, key: string, known: ReadonlyMap<string, string>): JsonObject {
+  const section = top[key] ?? {}
+  if (!isObject(section)) throw new Error(`${key}: expected an object, got ${JSON.stringify(section)}`)
+  const result = canonicalKeys(section, known)
+  const keys = new Set(known.values())
+  for (const [spelling, value] of Object.entries(canonicalKeys(top, known))) {
+    if (!keys.has(spelling) || spelling in result) continue
+    result[spelling] = value
+    for (const original of Object.keys(top)) {
+      if (Object.keys(canonicalKeys({ [original]: 0 }, known))[0] === spelling) delete top[original]
+    }
+  }
+  return result
+}
+
+function withoutNull(value: JsonObject): JsonObject {
+  return Object.fromEntries(Object.entries(value).filter(([, content]) => content !== null))
+}
+
+function versionOf(value: unknown, text: string): unknown {
+  if (typeof value !== 'number') return typeof value === 'string' ? value.trim() : value
+  const written = /"version"\s*:\s*(\d+(?:\.\d+)?)\s*[,}]/i.exec(text)?.[1]
+  const digits = written !== undefined && Number(written) === value ? written : String(value)
+  return digits.includes('.') ? digits : `${digits}.0`
+}
+
+const KINDS: Readonly<Record<string, string>> = {
+  partitioning_engine: 'partitioner',
+  partitioning: 'partitioner',
+  assembling_engine: 'assembler',
+  assembling: 'assembler'
+}
+
+function kindOf(value: string): string {
+  const kind = value.trim().toLowerCase().replace(/[ -]/g, '_')
+  return KINDS[kind] ?? kind
+}
+
+function entrypointOf(value: unknown, { files }: AppFolder): unknown {
+  if (value === undefined || value === null || value === '') return defaultEntrypoint(files)
+  if (typeof value !== 'string') return value
+  const path = value.trim().replace(/^(\.\/)+/, '')
+  const entry = files.includes(path) ? path : relative(path)
+  if (files.includes(entry)) return entry
+  throw new Error(
+    `entrypoint: "${value}" is not a file of the app folder, ` +
+      `which holds ${files.length === 0 ? 'nothing' : files.slice(0, 10).join(', ')}`
+  )
+}
+
+/** The path of a script relative to the app folder. */
+function relative(path: string): string {
+  return path
+    .trim()
+    .replace(/^(\.\/)+/, '')
+    .replace(/^app\//, '')
+}
+
+function defaultEntrypoint(files: readonly string[]): string {
+  const candidates = files.filter(file => /^main\.[^./]+$/.test(file))
+  const [only] = candidates
+  if (only !== undefined && candidates.length === 1) return only
+  throw new Error(
+    'entrypoint is missing, ' +
+      `and app/ holds ${candidates.length === 0 ? 'no main.* file' : candidates.join(' and ')} to choose from`
+  )
+}
+
+function platformOf(value: unknown, config: JsonObject, entrypoint: unknown): unknown {
+  if (typeof value === 'string' && value.trim() !== '') return value.trim().toLowerCase().replace(/_/g, '-')
+  if (value !== undefined && value !== null && value !== '') return value
+  if (typeof config['container'] === 'string' && config['container'] !== '') return 'docker'
+  if (typeof entrypoint === 'string' && entrypoint.endsWith('.wasm')) return 'wasm'
+  throw new Error('platform is missing; it must be "docker", "host", "wasm" or "python-wasm"')
+}

@@ -1,0 +1,141 @@
+import type { ChildProcess } from 'node:child_process'
+import { once } from 'node:events'
+import pLimit, { type LimitFunction } from 'p-limit'
+import { NightshiftError } from '../../model/errors.ts'
+import { Watchdog } from '../../util/deadline.ts'
+import { startHeldProgram } from '../../util/program-files.ts'
+import type { ParamsAnswer, Question } from './params-process.ts'
+
+type Schema = Readonly<Record<string, unknown>>
+
+const SCHEMA_BYTES = 256 * 1024
+const PARAMS_BYTES = 1024 * 1024
+
+/** A block or a built-in engine. */
+interface ParamsOwner {
+  readonly name: string
+  readonly paramsSchema?: Schema | undefined
+}
+
+/**
+ * Validates parameters against the JSON Schema of a block or engine, draft-07 or 2020-12.
+ *
+ * @param user who asks, where there are several
+ * @returns the parameters with defaults filled in; the argument does not change
+ * @throws NS_E_PARAMS_INVALID with every error and its JSON pointer
+ * @throws NS_E_BLOCK_INVALID when the schema itself is invalid, or takes too much time or memory
+ */
+export async function validateParams(owner: ParamsOwner, params: Schema, user = ''): Promise<Record<string, unknown>> {
+  const text = paramsText(owner.name, params)
+  if (owner.paramsSchema === undefined) return JSON.parse(text) as Record<string, unknown>
+  const answer = await ask(owner.paramsSchema, text, `schema.json of ${owner.name}`, user)
+  if ('params' in answer) return JSON.parse(answer.params) as Record<string, unknown>
+  throw new NightshiftError(
+    'NS_E_PARAMS_INVALID',
+    `the parameters of ${owner.name} are not valid: ${answer.paramsProblem}`,
+    {
+      remedy:
+        'correct them with --param or in the template; ' +
+        'for an app or engine of your own, you can also change its schema.json and push it again with --force'
+    }
+  )
+}
+
+/**
+ * Checks a parameter schema, and that its own defaults can be used.
+ *
+ * @param where named in errors
+ * @param user who asks, where there are several
+ * @throws NS_E_BLOCK_INVALID when it is not a JSON Schema, larger than 256 KiB, or takes too much time or memory
+ */
+export async function checkSchema(schema: Schema, where: string, user = ''): Promise<void> {
+  await ask(schema, '{}', where, user)
+}
+
+function paramsText(name: string, params: Schema): string {
+  const text = JSON.stringify(params)
+  if (text.length <= PARAMS_BYTES) return text
+  throw new NightshiftError(
+    'NS_E_PARAMS_INVALID',
+    `the parameters of ${name} have ${text.length} bytes, ${PARAMS_BYTES} are allowed`,
+    { remedy: "put large data into the job's input instead" }
+  )
+}
+
+async function ask(
+  schema: Schema,
+  params: string,
+  where: string,
+  user: string
+): Promise<Exclude<ParamsAnswer, { readonly schemaProblem: string }>> {
+  const text = JSON.stringify(schema)
+  if (text.length > SCHEMA_BYTES) throw broken(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
+  const turn = turns.get(user) ?? pLimit(1)
+  turns.set(user, turn)
+  const question = { schema: text, params, mostChars: PARAMS_BYTES + SCHEMA_BYTES }
+  const answer = await turn(async () => await oneAtATime(async () => await askProcess(question, where)))
+  if ('schemaProblem' in answer) throw broken(where, answer.schemaProblem)
+  return answer
+}
+
+function broken(where: string, problem: string): NightshiftError {
+  return new NightshiftError('NS_E_BLOCK_INVALID', `${where} is not a usable JSON Schema: ${problem}`, {
+    remedy: 'correct the schema (draft-07 or 2020-12)'
+  })
+}
+
+const START_MS = 30_000
+const ANSWER_MS = 5_000
+const MEMORY_MIB = 128
+
+const oneAtATime = pLimit(1)
+/** Of each user one question waits for the process: many with schemas that take seconds would keep all others out. */
+const turns = new Map<string, LimitFunction>()
+/** Lives as long as this process, or until a schema takes too much. */
+let checking: ChildProcess | undefined
+
+async function askProcess(question: Question, where: string): Promise<ParamsAnswer> {
+  const used = checking?.connected === true ? checking : undefined
+  const child = (checking = used ?? (await startProcess()))
+  // where it cannot be sent the process has ended, which is told below
+  child.send(question, () => undefined)
+  const answer = await nextOf<ParamsAnswer>(child, ANSWER_MS)
+  if (typeof answer === 'object') return answer
+  checking = undefined
+  if (answer === 'late')
+    throw broken(where, `a check with it takes more than ${ANSWER_MS / 1000} s; a pattern like (a+)+ can do that`)
+  // earlier schemas may have filled the memory
+  if (used !== undefined) return await askProcess(question, where)
+  throw broken(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
+}
+
+/** The next message of a process, or why there is none: it is ended then. Only meanwhile it keeps this one alive. */
+async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 'ended'> {
+  const over = new AbortController()
+  const { signal } = new Watchdog(ms, () => new Error('it takes too long'), over.signal)
+  child.ref()
+  try {
+    return await Promise.race([
+      once(child, 'message', { signal }).then(([message]) => message as T),
+      once(child, 'exit', { signal }).then(() => 'ended' as const)
+    ])
+  } catch (error) {
+    child.kill('SIGKILL')
+    if (signal.aborted) return 'late'
+    throw error
+  } finally {
+    over.abort()
+    child.unref()
+    child.channel?.unref()
+  }
+}
+
+export const CHECKING_PROGRAM = 'blocks/params-process.js'
+
+async function startProcess(): Promise<ChildProcess> {
+  const child = startHeldProgram(CHECKING_PROGRAM, [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8'])
+  // where somebody waits for an answer, the error is thrown there
+  child.on('error', () => undefined)
+  if ((await nextOf(child, START_MS)) === 'ready') return child
+  throw new NightshiftError('NS_E_INTERNAL', 'the process that checks parameters did not start')
+}

@@ -1,0 +1,212 @@
+import { posix } from 'node:path'
+import type { BlockKind, ChunkResult } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import type { BlobStore } from '../../model/services.ts'
+import type { InputFile } from '../../model/task.ts'
+
+/** With more files than this each is read when its turn comes: those of all tasks that wait could fill the memory. */
+const MOST_READ = 1024
+
+/**
+ * Stored files as inputs of a task. Small ones are in memory, unless there are very many, and large ones are paths.
+ * @throws NS_E_BLOB_MISSING
+ */
+export async function blobInputs(files: readonly FileRef[], blobs: BlobStore): Promise<readonly InputFile[]> {
+  if (files.length > MOST_READ)
+    return files.map(({ path, size, sha256 }) => ({ path, size, content: async () => await blobs.content(sha256) }))
+  return await Promise.all(
+    files.map(async ({ path, size, sha256 }) => ({ path, size, content: await blobs.content(sha256) }))
+  )
+}
+
+const NAME = /^data_(\d{1,9})\.bin$/
+
+/**
+ * Sorts the files that a partitioner block wrote to CHUNKS_DIR by chunk number. Numbers may have leading zeros.
+ *
+ * @throws NS_E_CHUNK_NAME for a file with another name
+ * @throws NS_E_CHUNK_HOLE for a number that is missing or there twice
+ * @throws NS_E_NO_CHUNKS when there is no file
+ */
+export function chunkFiles<T extends { readonly path: string }>(outputs: readonly T[]): T[] {
+  const chunks = new Map<number, T>()
+  for (const output of outputs) {
+    const match = NAME.exec(output.path)
+    if (match === null) {
+      throw new NightshiftError('NS_E_CHUNK_NAME', `the partitioner wrote "${output.path}", which is not a chunk`, {
+        remedy: 'write chunks to CHUNKS_DIR as data_0.bin, data_1.bin and so on, and nothing else'
+      })
+    }
+    const number = Number(match[1])
+    const twin = chunks.get(number)
+    if (twin !== undefined) throw hole(`both "${twin.path}" and "${output.path}" are chunk ${number}`)
+    chunks.set(number, output)
+  }
+  if (chunks.size === 0) throw noChunks('the partitioner wrote no file to CHUNKS_DIR')
+  return Array.from({ length: chunks.size }, (_, number) => {
+    const chunk = chunks.get(number)
+    if (chunk === undefined)
+      throw hole(
+        `data_${number}.bin is missing among ${chunks.size} chunks, ` +
+          `the last of which is data_${Math.max(...chunks.keys())}.bin`
+      )
+    return chunk
+  })
+}
+
+/** The error of a partitioner that made no chunk. */
+export function noChunks(message: string): NightshiftError {
+  return new NightshiftError('NS_E_NO_CHUNKS', message, {
+    remedy: "check that the input is not empty and that the partitioner's parameters fit it"
+  })
+}
+
+function hole(message: string): NightshiftError {
+  return new NightshiftError('NS_E_CHUNK_HOLE', message, {
+    remedy: 'number the chunks 0, 1, 2 … without a gap and without a duplicate'
+  })
+}
+
+/** A result file and its path among those of all chunks. */
+interface PlacedFile {
+  readonly chunk: number
+  readonly file: FileRef
+  readonly placedPath: string
+}
+
+/** Most memory that a list of a job's result files may take, or one of their folders, bytes. */
+const MOST_LIST_BYTES = 128 * 1024 * 1024
+/** What a file takes there beside its path. */
+export const FILE_BYTES = 64
+
+/**
+ * Returns what counts each path that a list in memory gets: the results of a job may have any number.
+ * It throws NS_E_TOO_LARGE when they are too many.
+ */
+export function listGuard(): (path: string) => void {
+  let bytes = 0
+  return path => {
+    bytes += Buffer.byteLength(path) + FILE_BYTES
+    if (bytes > MOST_LIST_BYTES) throw tooManyResults()
+  }
+}
+
+/**
+ * Places the results of all chunks in one folder, in chunk order. A file keeps its path unless another chunk has the
+ * same path, or a folder there. Then it becomes `<stem>_<chunk, zero-padded><ext>`, or `<stem>_<chunk>~<n><ext>` when
+ * that is taken, too.
+ *
+ * The result may be iterated any number of times. Only the distinct paths stay in memory.
+ *
+ * @throws NS_E_TOO_LARGE for more files than the callers can list
+ */
+export function layoutResults(chunks: () => AsyncIterable<ChunkResult>, chunkCount: number): AsyncIterable<PlacedFile> {
+  let names: Promise<Names> | undefined
+  return {
+    async *[Symbol.asyncIterator]() {
+      const taken = await (names ??= countNames(chunks()))
+      const width = String(Math.max(0, chunkCount - 1)).length
+      for await (const { chunk, files } of chunks()) {
+        for (const file of files) {
+          yield { chunk, file, placedPath: place(file.path, String(chunk).padStart(width, '0'), taken) }
+        }
+      }
+    }
+  }
+}
+
+interface Names {
+  readonly writers: ReadonlyMap<string, number>
+  readonly folders: ReadonlySet<string>
+}
+
+async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
+  const writers = new Map<string, number>()
+  const folders = new Set<string>()
+  const [countFile, countFolder] = [listGuard(), listGuard()]
+  for await (const { files } of chunks) {
+    for (const { path } of files) {
+      countFile(path)
+      writers.set(path, (writers.get(path) ?? 0) + 1)
+      // the names of a few files can have millions of folders
+      for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
+        const folder = path.slice(0, end)
+        if (folders.has(folder)) break
+        countFolder(folder)
+        folders.add(folder)
+      }
+    }
+  }
+  return { writers, folders }
+}
+
+export function tooManyResults(): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files or folders than can be listed', {
+    remedy: 'let the app write fewer files, or join them with an assembler such as "concat" or "sum"'
+  })
+}
+
+function place(path: string, chunk: string, { writers, folders }: Names): string {
+  if ((writers.get(path) ?? 0) <= 1 && !folders.has(path)) return path
+  const ext = posix.extname(path)
+  const stem = path.slice(0, path.length - ext.length)
+  const free = (candidate: string): boolean => !writers.has(candidate) && !folders.has(candidate)
+  let placed = `${stem}_${chunk}${ext}`
+  for (let n = 1; !free(placed); n++) placed = `${stem}_${chunk}~${n}${ext}`
+  return placed
+}
+
+/**
+ * The content of RESULTS_INDEX as a stream:
+ * `{"chunks": {"0": ["a.txt"]}, "files": {"a.txt": {"chunk": 0, "path": "a.txt", "size": 1, "sha256": "…"}}}`. `path`
+ * is the name that the task gave the file.
+ */
+export async function* resultsIndex(layout: AsyncIterable<PlacedFile>): AsyncIterable<Uint8Array> {
+  yield Buffer.from('{"chunks":{')
+  let current = -1
+  for await (const { chunk, placedPath } of layout) {
+    const start = chunk === current ? ',' : `${current === -1 ? '' : '],\n'}"${chunk}":[`
+    current = chunk
+    yield Buffer.from(start + JSON.stringify(placedPath))
+  }
+  yield Buffer.from(`${current === -1 ? '' : ']'}},\n"files":{`)
+  let separator = ''
+  for await (const {
+    chunk,
+    placedPath,
+    file: { path, size, sha256 }
+  } of layout) {
+    yield Buffer.from(`${separator}${JSON.stringify(placedPath)}:${JSON.stringify({ chunk, path, size, sha256 })}`)
+    separator = ',\n'
+  }
+  yield Buffer.from('}}\n')
+}
+
+export interface EnvironmentInput {
+  readonly kind: BlockKind
+  /** default `{}` */
+  readonly params?: Readonly<Record<string, unknown>> | undefined
+  readonly jobId: string
+  readonly taskId: string
+  /** apps only */
+  readonly chunk?: number | undefined
+  readonly chunkCount?: number | undefined
+  /** equal for all attempts of a chunk, so that pseudo-random apps agree */
+  readonly seed?: string | number | undefined
+}
+
+const PARAMS_VARIABLE = { app: 'APP_PARAMS', partitioner: 'PARTITIONER_PARAMS', assembler: 'ASSEMBLER_PARAMS' } as const
+
+/** The environment of a block. The executor adds the variables for its folders. */
+export function blockEnvironment(input: EnvironmentInput): Record<string, string> {
+  const env: Record<string, string> = {
+    [PARAMS_VARIABLE[input.kind]]: JSON.stringify(input.params ?? {}),
+    JOB_ID: input.jobId,
+    TASK_ID: input.taskId
+  }
+  if (input.chunk !== undefined) env['CHUNK_NUMBER'] = String(input.chunk)
+  if (input.chunkCount !== undefined) env['CHUNK_COUNT'] = String(input.chunkCount)
+  if (input.seed !== undefined) env['CHUNK_SEED'] = String(input.seed)
+  return env
+}

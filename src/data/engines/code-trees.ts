@@ -1,0 +1,156 @@
+import { createHash, type Hash } from 'node:crypto'
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import { layoutResults } from '../blocks/task-files.ts'
+import type { Assembler, OutputSink, Partitioner, SourceFile } from '../../model/block.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { checkRelativePath, comparePaths } from '../../model/paths.ts'
+import { Breaks } from '../../util/breaks.ts'
+import { pathPattern } from '../../fs/path-pattern.ts'
+import { tarReader } from '../../fs/tar-reader.ts'
+import { tarArchive } from './archives.ts'
+import { describe, type Parameter } from './parameters.ts'
+
+/** Folders of Git, npm and Python. */
+const LEFT_OUT = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
+
+export const codePartitioner: Partitioner = {
+  kind: 'partitioner',
+  ...describe({
+    name: 'code',
+    data: 'text',
+    summary: 'The modules of a codebase, each a tar archive',
+    about: `Puts every module of a codebase into one chunk: a tar archive with the files under
+their own paths ("tar xf data.bin" unpacks it). A module is a folder, a file beside
+the folders, or with by=file each file.`,
+    params: {
+      by: { enum: ['module', 'file'], default: 'module', description: 'What becomes a chunk: module or file' },
+      depth: {
+        type: 'integer',
+        minimum: 1,
+        maximum: 32,
+        default: 1,
+        description: 'Levels of folders above the modules: 2 for packages/NAME'
+      },
+      include: patterns('Take only files like these, such as ["**/*.py"]'),
+      exclude: { ...patterns('Leave out files like these'), default: LEFT_OUT }
+    },
+    example: '--partitioner code --assembler code --input my-project --out formatted'
+  }),
+  async *partition(source, { by, depth, include, exclude }, { signal }) {
+    const isWanted = include === undefined ? () => true : pathPattern(include as string[], { hidden: true })
+    const isLeftOut = pathPattern(exclude as string[], { hidden: true })
+    const modules = new Map<string, SourceFile[]>()
+    const breaks = new Breaks()
+    for (const file of source) {
+      await breaks.take()
+      signal.throwIfAborted()
+      if (!isWanted(file.path) || isLeftOut(file.path)) continue
+      const module = by === 'file' ? file.path : file.path.split('/').slice(0, Number(depth)).join('/')
+      const files = modules.get(module)
+      if (files === undefined) modules.set(module, [file])
+      else files.push(file)
+    }
+    for (const [, files] of [...modules].sort(([a], [b]) => comparePaths(a, b))) yield tarArchive(files, signal)
+  }
+}
+
+function patterns(description: string): Parameter {
+  return {
+    type: 'array',
+    items: { type: 'string', minLength: 1, maxLength: 256 },
+    minItems: 1,
+    maxItems: 100,
+    description
+  }
+}
+
+export const codeAssembler: Assembler = {
+  kind: 'assembler',
+  ...describe({
+    name: 'code',
+    data: 'text',
+    summary: 'The modules of a codebase in their tree again',
+    about: `Puts the result files of all tasks back into one tree. Tar archives (*.tar) are unpacked
+there; other files keep their paths. Two tasks may write a file at the same path in
+their archives only if its content is the same.`,
+    example: '--partitioner code --assembler code --input my-project --out formatted'
+  }),
+  async assemble(results, out, _params, { signal }) {
+    const tree = new Tree(out)
+    for await (const { chunk, file, placedPath } of layoutResults(results.chunks, results.chunkCount)) {
+      signal.throwIfAborted()
+      if (posix.extname(file.path).toLowerCase() === '.tar') await unpack(results.open(file), chunk, tree, signal)
+      else await tree.write(placedPath, results.open(file), chunk)
+    }
+  }
+}
+
+/** Files written so far, each with what tells its content from another. */
+class Tree {
+  readonly #out: OutputSink
+  readonly #written = new Map<string, { readonly chunk: number; readonly content: string }>()
+
+  constructor(out: OutputSink) {
+    this.#out = out
+  }
+
+  async write(path: string, data: AsyncIterable<Uint8Array>, chunk: number): Promise<void> {
+    const hash = createHash('sha256')
+    const before = this.#written.get(path)
+    if (before === undefined) {
+      await this.#out.write(path, hashed(data, hash))
+    } else {
+      for await (const part of data) hash.update(part)
+    }
+    const content = hash.digest('base64')
+    if (before !== undefined && before.content !== content) {
+      throw new NightshiftError(
+        'NS_E_ENGINE_FAILED',
+        `chunk ${before.chunk} and chunk ${chunk} both wrote ${path}, with different content`,
+        { remedy: 'let each task write only the files of its own module' }
+      )
+    }
+    if (before === undefined) this.#written.set(path, { chunk, content })
+  }
+}
+
+async function* hashed(data: AsyncIterable<Uint8Array>, hash: Hash): AsyncIterable<Uint8Array> {
+  for await (const part of data) {
+    hash.update(part)
+    yield part
+  }
+}
+
+async function unpack(
+  archive: AsyncIterable<Uint8Array>,
+  chunk: number,
+  tree: Tree,
+  signal: AbortSignal
+): Promise<void> {
+  const entries = tarReader()
+  const input = Readable.from(archive, { objectMode: false, signal })
+  input.on('error', error => entries.destroy(error))
+  input.pipe(entries)
+  try {
+    for await (const entry of entries) {
+      signal.throwIfAborted()
+      // a copy: what is cut out of a long name would keep all of it in memory
+      const path = Buffer.from(entry.header.name.replace(/^(\.\/)+/, '')).toString()
+      // links lead out of the tree, and folders come with their files
+      if (entry.header.type === 'file' || entry.header.type === 'contiguous-file')
+        await tree.write(checkRelativePath(path), entry as AsyncIterable<Uint8Array>, chunk)
+      else entry.resume()
+    }
+  } catch (error) {
+    signal.throwIfAborted()
+    if (error instanceof NightshiftError) throw error
+    throw new NightshiftError(
+      'NS_E_ENGINE_FAILED',
+      `chunk ${chunk} wrote a damaged tar archive: ${errorMessage(error)}`,
+      { remedy: 'run the app on that chunk with "nightshift app test --chunk", and look at the archive' }
+    )
+  } finally {
+    input.destroy()
+  }
+}

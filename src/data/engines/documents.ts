@@ -1,0 +1,141 @@
+import type { Assembler, ChunkData, Partitioner, ResultSet, SourceFile } from '../../model/block.ts'
+import type { DocumentPart } from './document-parts.ts'
+import { dataFiles, uncompressedName } from './input/file-names.ts'
+import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
+import { readText } from './input/text.ts'
+import { describe, SELECTION } from './parameters.ts'
+import { parseSize, SIZE } from './quantities.ts'
+import { textOutputName, textResults } from './text-results.ts'
+
+export const documentPartitioner: Partitioner = {
+  kind: 'partitioner',
+  ...describe({
+    name: 'document',
+    data: 'text',
+    summary: 'Sections of a document, or pieces of a size that end where a paragraph ends',
+    about: `Cuts Markdown at its headings and any text at the ends of paragraphs. Code, tables and
+lists of Markdown stay whole where they fit, and no word is ever cut. Every byte stays.
+Without level and size, Markdown is cut at level 2, and text into pieces of 64 KiB.`,
+    params: {
+      level: {
+        type: 'integer',
+        minimum: 1,
+        maximum: 6,
+        description: 'Cut before headings of this level and higher: 1 for "#", 2 for "##" too'
+      },
+      size: {
+        ...SIZE,
+        description: 'Bytes per chunk at most, such as 4000 or "64 KiB". With level, only longer sections are cut'
+      },
+      format: {
+        enum: ['auto', 'markdown', 'text'],
+        default: 'auto',
+        description: "How sections are marked: markdown, text, or auto by the file's extension"
+      },
+      ...TEXT_INPUT
+    },
+    example: '--partitioner document --param partitioner.size=8KiB --input book.md'
+  }),
+  async *partition(source, params, { signal }) {
+    for (const file of dataFiles(source)) yield* cutDocument(file, params, signal)
+  }
+}
+
+const MARKDOWN = /\.(md|markdown|mdown|mkd|rmd|qmd)$/i
+const DEFAULT_LEVEL = 2
+const DEFAULT_BYTES = 64 * 1024
+
+async function* cutDocument(
+  file: SourceFile,
+  { level, size, format, ...params }: Readonly<Record<string, unknown>>,
+  signal: AbortSignal
+): AsyncIterable<ChunkData> {
+  const isMarkdown = format === 'markdown' || (format === 'auto' && MARKDOWN.test(uncompressedName(file.path)))
+  const isDefault = level === undefined && size === undefined
+  const mostBytes = size !== undefined ? parseSize(size) : isDefault && !isMarkdown ? DEFAULT_BYTES : Infinity
+  const mostLevel = level !== undefined ? Number(level) : isDefault ? DEFAULT_LEVEL : 0
+  // loaded here because it brings a parser of Markdown with it
+  const { endOfPiece, markdownParts, textParts } = await import('./document-parts.ts')
+  const data = readText(file.open(), file.path, { ...inputOptions(params), keepsBom: true })
+  const parts = isMarkdown ? markdownParts(data, file.path) : textParts(data)
+  const pieces = (async function* (): AsyncGenerator<DocumentPart, void> {
+    for await (const part of parts) {
+      signal.throwIfAborted()
+      yield* fitting(part, mostBytes, endOfPiece)
+    }
+  })()
+  let next = await pieces.next()
+  // a section may have no end, and short paragraphs would take forty times their size in memory
+  async function* chunk(): ChunkData {
+    for (let bytes = 0; next.done !== true; next = await pieces.next()) {
+      const { text, level: heading } = next.value
+      if (bytes > 0 && (heading <= mostLevel || bytes + text.length > mostBytes)) return
+      yield text
+      bytes += text.length
+    }
+  }
+  try {
+    while (next.done !== true) {
+      const piece = chunk()
+      yield piece
+      for await (const _ of piece) continue
+    }
+  } finally {
+    await pieces.return()
+  }
+}
+
+/** A part that is longer than a chunk may be, such as a long table, in pieces that end with a line or a word. */
+function* fitting(
+  part: DocumentPart,
+  mostBytes: number,
+  endOfPiece: (text: Buffer, most: number) => number
+): Iterable<DocumentPart> {
+  let { text, level } = part
+  while (text.length > mostBytes) {
+    const end = endOfPiece(text, mostBytes)
+    yield { text: text.subarray(0, end), level }
+    text = text.subarray(end)
+    level = Infinity
+  }
+  if (text.length > 0) yield { text, level }
+}
+
+export const documentAssembler: Assembler = {
+  kind: 'assembler',
+  ...describe({
+    name: 'document',
+    data: 'text',
+    summary: 'Texts of all results in one document, in chunk order',
+    about: `Joins texts in chunk order. Where neither side has white space at the joint, a line
+break is put there, so that no heading or word runs into the text before it.`,
+    params: SELECTION,
+    example: '--partitioner document --assembler document --input book.md --out translated'
+  }),
+  async assemble(results, out, params, { signal }) {
+    await out.write(await textOutputName(results, params), stitched(results, params, signal))
+  }
+}
+
+async function* stitched(
+  results: ResultSet,
+  params: Readonly<Record<string, unknown>>,
+  signal: AbortSignal
+): AsyncIterable<Uint8Array> {
+  let last: number | undefined
+  for await (const { path, open } of textResults(results, params)) {
+    signal.throwIfAborted()
+    let isFirst = true
+    for await (const bytes of readText(open(), path, { keepsBom: last === undefined })) {
+      if (bytes.length === 0) continue
+      if (isFirst && last !== undefined && !isBlank(last) && !isBlank(bytes[0] as number)) yield Buffer.from('\n')
+      isFirst = false
+      yield bytes
+      last = bytes.at(-1)
+    }
+  }
+}
+
+function isBlank(byte: number): boolean {
+  return byte <= 0x20
+}

@@ -1,0 +1,42 @@
+import { NightshiftError } from '../../../model/errors.ts'
+
+export type Bytes = AsyncIterable<Uint8Array>
+
+export function badInput(message: string, remedy: string): NightshiftError {
+  return new NightshiftError('NS_E_INPUT_UNREADABLE', message, { remedy })
+}
+
+export const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+
+/** A stream whose start has been read ahead. Either iterate over `data` or call `close`. */
+export interface Peeked {
+  readonly head: Buffer
+  /** the whole stream, including `head` */
+  readonly data: Bytes
+  readonly close: () => Promise<void>
+}
+
+/** Reads ahead `length` bytes, or fewer if the stream ends first. */
+export async function peek(source: Bytes, length: number): Promise<Peeked> {
+  const iterator = source[Symbol.asyncIterator]()
+  const pieces: Uint8Array[] = []
+  let size = 0
+  while (size < length) {
+    const next = await iterator.next()
+    if (next.done === true) break
+    pieces.push(next.value)
+    size += next.value.length
+  }
+  const close = async (): Promise<void> => {
+    await iterator.return?.()
+  }
+  async function* data(): Bytes {
+    try {
+      yield* pieces.splice(0)
+      if (size >= length) yield* { [Symbol.asyncIterator]: () => iterator }
+    } finally {
+      await close()
+    }
+  }
+  return { head: Buffer.concat(pieces, Math.min(size, length)), data: data(), close }
+}

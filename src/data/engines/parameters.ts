@@ -1,0 +1,115 @@
+import { posix } from 'node:path'
+import type { EngineDescription, ResultSet } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { comparePaths } from '../../model/paths.ts'
+
+// How engines are described, and which results assemblers take.
+
+/** JSON Schema of a parameter. */
+export interface Parameter {
+  readonly description: string
+  readonly default?: unknown
+  readonly [keyword: string]: unknown
+}
+type Parameters = Readonly<Record<string, Parameter>>
+
+interface Description extends Pick<EngineDescription, 'name' | 'data' | 'summary' | 'alternatives'> {
+  /** what it does, in lines of at most 100 characters */
+  readonly about: string
+  readonly params?: Parameters
+  /** what the JSON Schema of all parameters says beside that */
+  readonly rules?: Readonly<Record<string, unknown>>
+  /** the options of `job run` behind --app APP */
+  readonly example: string
+}
+
+/** Describes an engine. Its help lists the parameters as their schemas do. */
+export function describe({ about, params = {}, rules, example, ...rest }: Description): EngineDescription {
+  return {
+    ...rest,
+    paramsSchema: { type: 'object', properties: params, additionalProperties: false, ...rules },
+    help: [about, listOf(params), `Example\n  nightshift job run --app APP ${example}`].join('\n\n')
+  }
+}
+
+function listOf(params: Parameters): string {
+  const names = Object.keys(params)
+  if (names.length === 0) return 'Parameters: none'
+  const width = Math.max(...names.map(name => name.length)) + 2
+  const lines = Object.entries(params).map(([name, { description, default: usual }]) => {
+    const text = usual === undefined ? description : `${description} (default ${textOf(usual)})`
+    const wrapped = text.match(/.{1,84}(?: |$)/g) ?? []
+    return `  ${name.padEnd(width)}${wrapped.map(line => line.trim()).join(`\n${' '.repeat(width + 2)}`)}`
+  })
+  return `Parameters\n${lines.join('\n')}`
+}
+
+const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
+
+/** JSON Schema of the name that an output gets. */
+export const OUTPUT = { type: 'string', minLength: 1, maxLength: 255 } as const
+
+/** Parameters of assemblers that take some files of each chunk. */
+export const SELECTION = {
+  file: {
+    type: 'string',
+    minLength: 1,
+    maxLength: 1024,
+    description: 'Path of the one file to take of every chunk; all in path order without "file" and "extension"'
+  },
+  extension: {
+    type: 'string',
+    minLength: 1,
+    maxLength: 64,
+    description: 'Take only files with this extension, such as ".csv"'
+  },
+  output: { ...OUTPUT, description: 'Name of the output; "result" with the extension of the first file if not given' }
+} as const
+
+/** The same for assemblers whose output may have another format than the results. */
+export const FORMAT_SELECTION = {
+  ...SELECTION,
+  output: { ...OUTPUT, description: 'Name of the output; its extension says the format, else that of the results does' }
+} as const
+
+interface SelectedFile {
+  readonly chunk: number
+  readonly file: FileRef
+}
+
+/**
+ * The result files that the parameters `file` and `extension` select, in chunk order, then path order.
+ * @throws NS_E_ENGINE_FAILED when a chunk lacks the file
+ */
+export async function* selectFiles(
+  results: ResultSet,
+  params: Readonly<Record<string, unknown>>
+): AsyncIterable<SelectedFile> {
+  const { file: path, extension } = params as { file?: string; extension?: string }
+  const ending = extension === undefined ? '' : `.${extension.replace(/^\./, '')}`
+  for await (const { chunk, files } of results.chunks()) {
+    const taken = files
+      .filter(file => path === undefined || file.path === path)
+      .filter(file => file.path.toLowerCase().endsWith(ending.toLowerCase()))
+      .sort((a, b) => comparePaths(a.path, b.path))
+    if (taken.length === 0 && (path ?? extension) !== undefined) throw lacking(chunk, files, path ?? `*${ending}`)
+    for (const file of taken) yield { chunk, file }
+  }
+}
+
+function lacking(chunk: number, files: readonly FileRef[], wanted: string): NightshiftError {
+  const names = files.slice(0, 5).map(({ path }) => path)
+  return new NightshiftError(
+    'NS_E_ENGINE_FAILED',
+    `chunk ${chunk} has no result file ${wanted}: it wrote ${names.join(', ') || 'no file'}`,
+    { remedy: 'name a file that every task writes, or leave "file" and "extension" out' }
+  )
+}
+
+/** The name of the output, by the parameters or the first selected file. */
+export async function outputName(results: ResultSet, params: Readonly<Record<string, unknown>>): Promise<string> {
+  if (typeof params['output'] === 'string') return params['output']
+  for await (const { file } of selectFiles(results, params)) return `result${posix.extname(file.path)}`
+  return 'result'
+}

@@ -1,0 +1,193 @@
+import { createHash } from 'node:crypto'
+import { execFile } from 'node:child_process'
+import { mkdir, mkdtemp, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import type { EnginePart, ProgramEngine } from '../../model/block.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { InputFile } from '../../model/task.ts'
+import { ModelHub } from '../../runtime/images/recipes/model-hub.ts'
+import { WITHOUT_COMPILE_CACHE } from '../../runtime/images/recipes/programs.ts'
+import { enginePartsFolder } from '../../util/paths.ts'
+import { heldProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
+
+interface PartContent {
+  readonly name: string
+  readonly version: string
+  /** the only files of the package that are kept; otherwise all, with the packages it needs */
+  readonly files?: readonly string[]
+  /** a pretrained model that belongs to it */
+  readonly model?: { readonly name: string; readonly files: readonly string[] }
+}
+
+/** The packages of each part, with the versions that this release was tested with. */
+export const ENGINE_PARTS: Readonly<Record<EnginePart, PartContent>> = {
+  tables: { name: '@duckdb/node-api', version: '1.5.6-r.1' },
+  images: { name: 'sharp', version: '0.35.6' },
+  languages: {
+    name: 'onnxruntime-web',
+    version: '1.31.1',
+    files: ['package.json', 'dist/ort.wasm.bundle.min.mjs', 'dist/ort-wasm-simd-threaded.wasm'],
+    model: {
+      name: 'Xenova/whisper-tiny@5332fcc35e32a33b86612b9a57a89be7906102b1',
+      files: ['generation_config.json', 'onnx/encoder_model_quantized.onnx', 'onnx/decoder_model_merged_quantized.onnx']
+    }
+  }
+}
+
+/** Longest time that npm may take, milliseconds. */
+const INSTALL_MS = 15 * 60_000
+
+/**
+ * Brings the packages of a part into a folder of this user. What was there is replaced when all has come.
+ * @throws NS_E_UNREACHABLE with what npm or the model hub says
+ */
+export async function installPart(part: EnginePart, signal: AbortSignal): Promise<string> {
+  const { name, version, files, model } = ENGINE_PARTS[part]
+  const target = partFolder(part)
+  await mkdir(dirname(target), { recursive: true, mode: 0o700 })
+  const fresh = await mkdtemp(`${target}.new-`)
+  try {
+    const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error', '--save-exact']
+    await promisify(execFile)('npm', ['install', '--prefix', fresh, ...options, `${name}@${version}`], {
+      signal,
+      env: { ...process.env, ...WITHOUT_COMPILE_CACHE },
+      timeout: INSTALL_MS
+    })
+    if (files !== undefined) await keepOnly(files, name, fresh)
+    if (model !== undefined)
+      await new ModelHub({ signal, tell: () => undefined }).fetch(model.name, model.files, join(fresh, 'model'))
+    await rm(target, { recursive: true, force: true })
+    await rename(fresh, target)
+    return target
+  } catch (error) {
+    signal.throwIfAborted()
+    if (error instanceof NightshiftError) throw error
+    const { stderr = '' } = error as { stderr?: string }
+    throw new NightshiftError(
+      'NS_E_UNREACHABLE',
+      `npm could not bring ${name}: ${stderr.trim() || errorMessage(error)}`,
+      { remedy: 'check that npm is installed and reaches its registry, then try again' }
+    )
+  } finally {
+    await rm(fresh, { recursive: true, force: true })
+  }
+}
+
+/** Packages for browsers bring many variants of themselves. */
+async function keepOnly(files: readonly string[], name: string, dir: string): Promise<void> {
+  const [all, kept] = [join(dir, 'node_modules'), join(dir, 'kept')]
+  for (const file of files) {
+    await mkdir(dirname(join(kept, name, file)), { recursive: true })
+    await rename(join(all, name, file), join(kept, name, file))
+  }
+  await rm(all, { recursive: true })
+  await rename(kept, all)
+}
+
+function partFolder(part: EnginePart): string {
+  return join(enginePartsFolder(), part)
+}
+
+export async function isPartHere(part: EnginePart): Promise<boolean> {
+  return (await packagesOf(part)) !== undefined
+}
+
+/** Where a part's packages are: in the user's folder, or in a checkout beside the program. */
+async function packagesOf(part: EnginePart): Promise<string | undefined> {
+  const { name } = ENGINE_PARTS[part]
+  for (const folder of [partFolder(part), PROGRAM_FOLDER]) {
+    const packages = join(folder, 'node_modules')
+    if ((await stat(join(packages, name, 'package.json')).catch(() => undefined)) !== undefined) return packages
+  }
+  return undefined
+}
+
+/**
+ * Checks that the packages of an engine are here.
+ * @throws NS_E_PLATFORM naming the command that brings them
+ */
+export async function checkPart({ name, program: { part } }: ProgramEngine): Promise<void> {
+  if (part === undefined || (await packagesOf(part)) !== undefined) return
+  throw new NightshiftError('NS_E_PLATFORM', `the engine ${name} needs the part "${part}", which is not installed`, {
+    remedy: `install it where the coordinator runs: nightshift engine install ${part}`
+  })
+}
+
+/** Loads a part's package into this process, for data of this user. It is brought first if it is missing. */
+export async function loadPart(part: EnginePart, signal: AbortSignal): Promise<unknown> {
+  const packages = (await packagesOf(part)) ?? join(await installPart(part, signal), 'node_modules')
+  return createRequire(join(packages, 'index.js'))(ENGINE_PARTS[part].name)
+}
+
+export function programOfEngine(engine: ProgramEngine): string {
+  return `engines/programs/${engine.program.name}.js`
+}
+
+/** The files of an engine's program with its packages, and a key that changes with them. */
+export async function programBundle(engine: ProgramEngine): Promise<{ files: readonly InputFile[]; key: string }> {
+  await checkPart(engine)
+  const { part } = engine.program
+  const bytes = heldProgram(programOfEngine(engine))
+  const files: InputFile[] = [
+    { path: PROGRAM_ENTRY, size: bytes.length, content: bytes },
+    // without a sandbox one further up could stand in for a package, and another user can put one in /tmp
+    { path: 'package.json', size: 2, content: Buffer.from('{}') }
+  ]
+  const hash = createHash('sha256').update(bytes)
+  const packages = part === undefined ? undefined : await packagesOf(part)
+  if (part !== undefined && packages !== undefined) {
+    const { name: first, model } = ENGINE_PARTS[part]
+    for (const needed of await neededPackages(packages, first)) {
+      hash.update(`${needed.name}@${needed.version}\n`)
+      files.push(...(await filesBelow(join(packages, needed.name), `node_modules/${needed.name}`)))
+    }
+    if (model !== undefined) {
+      hash.update(model.name)
+      files.push(...(await filesBelow(join(packages, '../../model'), 'model')))
+    }
+  }
+  return { files, key: hash.digest('hex') }
+}
+
+export const PROGRAM_ENTRY = 'engine.mjs'
+
+interface Package {
+  readonly name: string
+  readonly version: string
+}
+
+/** A package with all that it needs, as far as it was installed: others are for other systems. */
+async function neededPackages(packages: string, first: string): Promise<readonly Package[]> {
+  const found = new Map<string, Package>()
+  const names = [first]
+  for (let name = names.pop(); name !== undefined; name = names.pop()) {
+    if (found.has(name)) continue
+    const text = await readFile(join(packages, name, 'package.json'), 'utf8').catch(() => undefined)
+    if (text === undefined) continue
+    const { version, dependencies, optionalDependencies } = JSON.parse(text) as {
+      version: string
+      dependencies?: object
+      optionalDependencies?: object
+    }
+    found.set(name, { name, version })
+    names.push(...Object.keys({ ...dependencies, ...optionalDependencies }))
+  }
+  return [...found.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/** What a program does not read, and would only be copied. */
+const UNREAD = /\.(d\.ts|d\.cts|d\.mts|map|md)$/
+
+async function filesBelow(dir: string, target: string): Promise<readonly InputFile[]> {
+  const entries = await readdir(dir, { recursive: true, withFileTypes: true })
+  const paths = entries
+    .filter(entry => entry.isFile() && !UNREAD.test(entry.name))
+    .map(entry => join(entry.parentPath, entry.name))
+  return await Promise.all(paths.map(async path => await inputFile(path, `${target}/${path.slice(dir.length + 1)}`)))
+}
+
+async function inputFile(hostPath: string, path: string): Promise<InputFile> {
+  return { path, size: (await stat(hostPath)).size, content: { hostPath } }
+}

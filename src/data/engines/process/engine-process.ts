@@ -1,0 +1,223 @@
+import { resolve as resolvePath } from 'node:path'
+import type {
+  Assembler,
+  ByteRange,
+  ChunkData,
+  Partitioner,
+  ResultSet,
+  ScratchDisk,
+  SourceFile
+} from '../../../model/block.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import type { FileRef } from '../../../model/files.ts'
+import type { ChunkRef } from '../../../model/pending-hash.ts'
+import { startHeldProgram } from '../../../util/program-files.ts'
+import { compressionOf } from '../input/compression.ts'
+import { peek } from '../input/streams.ts'
+import type { Warn } from '../warnings.ts'
+import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
+
+// An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
+// and the node goes on.
+
+/** Engines that only pass bytes on. They need no process, which takes a tenth of a second to start. */
+const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'concat']
+
+export const ENGINE_PROCESS = 'engines/process/main.js'
+
+export interface ProcessLimits {
+  readonly memoryMiB: number
+  readonly scratch?: ScratchDisk
+  /** longest time that it may compute without a break, milliseconds */
+  readonly silentMs: number
+  /** Resolves when it may start, with what is to be called at its end. */
+  readonly enter: (signal: AbortSignal) => Promise<() => void>
+}
+
+/** What a partitioner's process sends before the bytes of a chunk, and after them. */
+type ChunkEnd = 'chunk' | 'end'
+
+/** Stands for bytes of a chunk that the node reads from an input file itself. */
+export interface SourceRange {
+  readonly file: number
+  readonly range: ByteRange | undefined
+}
+
+export type ChunkItem = Uint8Array | SourceRange | ChunkEnd
+
+/** A list, so that a batch is weighed by its files. */
+export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
+
+/** The same partitioner, out of the way of its node. */
+export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
+  if (PLAIN.includes(engine.name)) return engine.partition
+  return async function* (source, params, { signal, warn, ...options }) {
+    if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source))) {
+      yield* engine.partition(source, params, { signal, warn, ...options })
+      return
+    }
+    const { link, end } = await start(engine.name, limits, signal, {
+      ...sourceMethods(source, warn),
+      admit: async (bytes: number) => await limits.scratch?.admit(bytes)
+    })
+    try {
+      const files = source.map(({ path, size }) => ({ path, size }))
+      const dir = limits.scratch && resolvePath(limits.scratch.dir)
+      const items = readRanges(link.stream('partition', engine.name, files, params, options, dir), source, signal)
+      for await (const _start of items) {
+        const chunk = chunkFrom(items)
+        yield chunk
+        for await (const _ of chunk) continue
+      }
+    } finally {
+      await end()
+    }
+  }
+}
+
+interface ScanOptions {
+  readonly signal: AbortSignal
+  readonly usualBytes: number
+  readonly warn?: Warn
+  readonly onProgress?: (bytes: number) => void
+}
+
+/** Runs `scanChunks` in a process, which reads files with a `hostPath` itself: the link is far slower than a disk. */
+export async function scanApart(
+  name: string,
+  limits: ProcessLimits,
+  source: readonly SourceFile[],
+  params: Readonly<Record<string, unknown>>,
+  { signal, warn, usualBytes, onProgress }: ScanOptions
+): Promise<readonly ChunkRef[] | undefined> {
+  const { link, end } = await start(name, limits, signal, {
+    ...sourceMethods(source, warn),
+    progress: (bytes: number) => Promise.resolve(onProgress?.(bytes))
+  })
+  try {
+    // the process has another working directory
+    const files = source.map(({ path, size, hostPath }) => ({
+      path,
+      size,
+      hostPath: hostPath && resolvePath(hostPath)
+    }))
+    return (await link.call('scan', name, files, params, { usualBytes })) as ChunkRef[] | undefined
+  } finally {
+    await end()
+  }
+}
+
+function sourceMethods(source: readonly SourceFile[], warn: Warn | undefined): Methods {
+  return {
+    warn: (text: string) => Promise.resolve(warn?.(text)),
+    source: async function* (i: number, range?: ByteRange) {
+      yield* source[i]?.open(range) ?? []
+    }
+  }
+}
+
+async function* readRanges(
+  items: AsyncIterable<ChunkItem>,
+  source: readonly SourceFile[],
+  signal: AbortSignal
+): AsyncGenerator<Uint8Array | ChunkEnd> {
+  for await (const item of items)
+    if (typeof item === 'string' || !('range' in item)) yield item
+    else
+      for await (const bytes of source[item.file]?.open(item.range) ?? []) {
+        signal.throwIfAborted()
+        yield bytes
+      }
+}
+
+/** Finding the line ends of uncompressed text needs no process either. */
+async function hasCompressed(source: readonly SourceFile[]): Promise<boolean> {
+  for (const file of source) {
+    const { head, close } = await peek(file.open({ start: 0, end: Math.min(4, file.size) }), 4)
+    await close()
+    if (compressionOf(head) !== undefined) return true
+  }
+  return false
+}
+
+/** The bytes up to the end of the next chunk. A reader that stops early leaves the rest to the next one. */
+function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>): ChunkData {
+  let hasEnded = false
+  const next = async (): Promise<IteratorResult<Uint8Array>> => {
+    const item: unknown = hasEnded ? undefined : (await items.next()).value
+    if (item instanceof Uint8Array) return { done: false, value: item }
+    hasEnded = true
+    return { done: true, value: undefined }
+  }
+  return { [Symbol.asyncIterator]: () => ({ next }) }
+}
+
+/** The same assembler, out of the way of its node. */
+export function assemblerApart(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
+  if (PLAIN.includes(engine.name)) return engine.assemble
+  return async (results, out, params, { signal, warn }) => {
+    const { link, end } = await start(engine.name, limits, signal, {
+      warn: (text: string) => Promise.resolve(warn?.(text)),
+      results: () => listed(results),
+      result: (file: FileRef) => results.open(file),
+      write: async (path: string, id: number): Promise<void> => await out.write(path, link.stream('output', id))
+    })
+    try {
+      await link.call('assemble', engine.name, results.chunkCount, params)
+    } finally {
+      await end()
+    }
+  }
+}
+
+async function* listed(results: ResultSet): AsyncGenerator<ListedResult> {
+  for await (const { chunk, files } of results.chunks()) yield [chunk, ...files]
+}
+
+async function start(
+  name: string,
+  limits: ProcessLimits,
+  signal: AbortSignal,
+  methods: Methods
+): Promise<{ readonly link: ProcessLink; readonly end: () => Promise<void> }> {
+  const leave = await limits.enter(signal)
+  try {
+    signal.throwIfAborted()
+    const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
+    const child = startHeldProgram(ENGINE_PROCESS, [`--max-old-space-size=${limits.memoryMiB}`], words, 'advanced')
+    // where a message cannot be sent the process has ended, which says why
+    const link = new ProcessLink(message => child.connected && child.send(message, () => undefined), methods)
+    const ended = new Promise<Error>(resolve => {
+      child.on('error', resolve)
+      child.on('exit', (code, by) => resolve(endOf(name, limits, by ?? `exit code ${code}`)))
+    })
+    const onAbort = (): void => void child.kill('SIGKILL')
+    signal.addEventListener('abort', onAbort)
+    child.on('message', message => link.receive(message as LinkMessage))
+    const closed = ended.then(async error => {
+      signal.removeEventListener('abort', onAbort)
+      await link.close(signal.aborted ? (signal.reason as Error) : error)
+      leave()
+    })
+    const end = async (): Promise<void> => {
+      child.kill('SIGKILL')
+      await closed
+    }
+    return { link, end }
+  } catch (error) {
+    leave()
+    throw error
+  }
+}
+
+function endOf(name: string, { memoryMiB, silentMs }: ProcessLimits, by: string): NightshiftError {
+  const what =
+    by === 'SIGALRM'
+      ? `did not get on for ${silentMs / 1000} s`
+      : by === 'SIGKILL' || by === 'SIGABRT' || by === 'SIGTRAP'
+        ? `needed more than ${memoryMiB} MiB of memory`
+        : `ended with ${by}`
+  return new NightshiftError('NS_E_ENGINE_FAILED', `the engine ${name} ${what}`, {
+    remedy: 'check the files that it was given, or choose another engine'
+  })
+}

@@ -1,0 +1,133 @@
+import { createReadStream } from 'node:fs'
+import { Worker } from 'node:worker_threads'
+import type {
+  Assembler,
+  ByteRange,
+  ChunkData,
+  ChunkResult,
+  Partitioner,
+  ResultSet,
+  SourceFile
+} from '../../../model/block.ts'
+import type { FileRef } from '../../../model/files.ts'
+import type { ChunkRef } from '../../../model/pending-hash.ts'
+import { builtinEngines } from '../engines.ts'
+import { Warnings } from '../warnings.ts'
+import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
+import { ProcessLink, type LinkMessage } from './link.ts'
+import { scanChunks } from './scan.ts'
+
+// The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes,
+// except for the files of a scan.
+
+type Params = Readonly<Record<string, unknown>>
+
+/** The node ends this process instead. */
+const { signal } = new AbortController()
+/** What the engine writes, until the node asks for it. */
+const outputs = new Map<number, AsyncIterable<Uint8Array>>()
+let written = 0
+
+const link = new ProcessLink(message => process.send?.(message), {
+  partition,
+  scan,
+  assemble,
+  async *output(id: number) {
+    yield* outputs.get(id) ?? []
+  }
+})
+
+/** Messages keep their order, so the node has every warning before the engine's last reply. */
+const { warn } = new Warnings(text => void link.call('warn', text))
+
+type PartitionCall = [
+  name: string,
+  files: readonly Omit<SourceFile, 'open'>[],
+  params: Params,
+  options: { readonly usualBytes?: number },
+  scratchDir?: string
+]
+
+const READ_BYTES = 1024 ** 2
+/** The streams of input files, which the node can read itself. */
+const ranges = new WeakMap<object, SourceRange>()
+
+function chunksOf(...[name, files, params, options, dir]: PartitionCall): AsyncIterable<ChunkData> {
+  const source = files.map(({ path, size, hostPath }, i): SourceFile => ({
+    path,
+    size,
+    open: range => {
+      const stream =
+        hostPath === undefined ? link.stream<Uint8Array>('source', i, range) : readRange(hostPath, size, range)
+      ranges.set(stream, { file: i, range })
+      return stream
+    }
+  }))
+  const engine = builtinEngines.partitioner(name, source) as Partitioner
+  const admit = async (bytes: number): Promise<void> => void (await link.call('admit', bytes))
+  const scratch = dir === undefined ? undefined : { dir, admit }
+  return engine.partition(source, params, { ...options, scratch, signal, warn })
+}
+
+async function* readRange(
+  path: string,
+  size: number,
+  { start = 0, end = size }: ByteRange = {}
+): AsyncGenerator<Uint8Array> {
+  if (start < end) yield* createReadStream(path, { start, end: end - 1, highWaterMark: READ_BYTES })
+}
+
+async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
+  for await (const chunk of chunksOf(...call)) {
+    yield 'chunk'
+    for (const segment of chunk.segments?.() ?? [chunk]) {
+      const range = ranges.get(segment)
+      if (range === undefined) yield* segment
+      else yield range
+    }
+    yield 'end'
+  }
+}
+
+async function scan(...call: PartitionCall): Promise<ChunkRef[] | undefined> {
+  return await scanChunks(chunksOf(...call), call[1], bytes => void link.call('progress', bytes))
+}
+
+async function assemble(name: string, chunkCount: number, params: Params): Promise<void> {
+  const results: ResultSet = {
+    chunkCount,
+    async *chunks(): AsyncGenerator<ChunkResult> {
+      for await (const [chunk, ...files] of link.stream<ListedResult>('results')) yield { chunk, files }
+    },
+    open: (file: FileRef) => link.stream('result', file)
+  }
+  const write = async (path: string, data: AsyncIterable<Uint8Array>): Promise<void> => {
+    const id = written++
+    outputs.set(id, data)
+    await link.call('write', path, id).finally(() => outputs.delete(id))
+  }
+  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn })
+}
+
+/**
+ * Ends this process when it takes too much memory, hangs, or has lost its node. It is a thread, as the engine may be
+ * caught in one pattern for years. The node tells the reasons apart by the signal.
+ */
+const WATCH = `
+const { node, mostBytes, mostMs, beats } = require('node:worker_threads').workerData
+let silentMs = 0
+setInterval(() => {
+  silentMs = Atomics.exchange(beats, 0, 0) === 0 ? silentMs + 100 : 0
+  if (process.ppid !== node || process.memoryUsage.rss() > mostBytes) process.kill(process.pid, 'SIGKILL')
+  if (silentMs > mostMs) process.kill(process.pid, 'SIGALRM')
+}, 100)`
+
+const [node, mostBytes, mostMs] = process.argv.slice(2).map(Number)
+const beats = new Int32Array(new SharedArrayBuffer(4))
+new Worker(WATCH, { eval: true, execArgv: [], workerData: { node, mostBytes, mostMs, beats } }).unref()
+setInterval(() => Atomics.store(beats, 0, 1), 100)
+
+process.on('message', message => link.receive(message as LinkMessage))
+process.on('disconnect', () => process.exit())
+// a service manager says so to all processes of a node: its job would fail, and not go on after the restart
+process.on('SIGTERM', () => undefined)

@@ -1,0 +1,204 @@
+import { spawn } from 'node:child_process'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { NightshiftError } from '../../../model/errors.ts'
+import { checkRelativePath } from '../../../model/paths.ts'
+import { WARNING_MARK, Warnings } from '../warnings.ts'
+
+// What the programs of engines have in common. They run in a sandbox, with the environment of every engine.
+
+/** How a program tells the coordinator why it failed: a line of stderr that begins with this, then JSON. */
+export const FAILURE_MARK = 'nightshift-failure '
+
+/** Reports a loss or a guess to the owner of the job. */
+export const { warn } = new Warnings(text => process.stderr.write(`${WARNING_MARK}${text}\n`))
+
+/** Something that people can put right: it ends the program, and the job's owner reads it. */
+export class ReportedFailure extends Error {
+  readonly remedy: string
+
+  constructor(message: string, remedy: string) {
+    super(message)
+    this.remedy = remedy
+  }
+}
+
+/** A file as a person named it, and where it lies. */
+export interface ProgramFile {
+  readonly name: string
+  readonly path: string
+}
+
+export function variable(name: string): string {
+  const value = process.env[name]
+  if (value === undefined) throw new Error(`the variable ${name} is not set`)
+  return value
+}
+
+export function paramsOf(kind: 'PARTITIONER' | 'ASSEMBLER'): Readonly<Record<string, unknown>> {
+  return JSON.parse(variable(`${kind}_PARAMS`)) as Record<string, unknown>
+}
+
+/** Runs an engine by its name, and reports a failure. */
+export async function engineMain(engines: Readonly<Record<string, () => Promise<void>>>): Promise<void> {
+  try {
+    const engine = engines[variable('ENGINE')]
+    if (engine === undefined) throw new Error(`this program has no engine ${variable('ENGINE')}`)
+    await engine()
+  } catch (error) {
+    const { message, remedy } = error as ReportedFailure
+    if (!(error instanceof ReportedFailure || error instanceof NightshiftError))
+      process.stderr.write(`${(error as Error).stack ?? message}\n`)
+    process.stderr.write(`${FAILURE_MARK}${JSON.stringify({ message: message.slice(0, 1500), remedy })}\n`)
+    process.exitCode = 1
+  }
+}
+
+/** All files below a folder, in order of their paths. */
+export function filesBelow(dir: string): readonly ProgramFile[] {
+  return readdirSync(dir, { recursive: true, withFileTypes: true })
+    .filter(entry => entry.isFile())
+    .map(entry => join(entry.parentPath, entry.name))
+    .map(path => ({ name: path.slice(dir.length + 1), path }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/** The input files of the job. */
+export function sourceFiles(): readonly ProgramFile[] {
+  return filesBelow(variable('SOURCE_DIR'))
+}
+
+/** Numbers the chunks that a partitioner writes. */
+export class Chunks {
+  readonly #dir = variable('CHUNKS_DIR')
+  #count = 0
+
+  /** Where to write the next chunk. */
+  next(): string {
+    return join(this.#dir, `data_${String(this.#count++).padStart(9, '0')}.bin`)
+  }
+
+  /** A folder for pieces on the way: from there they can be renamed to chunks, which is quicker than a copy. */
+  work(name: string): string {
+    return join(this.#dir, name)
+  }
+
+  get count(): number {
+    return this.#count
+  }
+}
+
+type Notes = Readonly<Record<string, unknown>>
+
+/** What the partitioner tells the assembler of one input file. */
+export interface CutFile extends Notes {
+  readonly name: string
+  readonly chunks: number
+}
+
+/**
+ * Cuts each input file.
+ * @param cut writes its chunks, and returns what the assembler must know of them
+ */
+export async function cutSources(cut: (file: ProgramFile, chunks: Chunks) => Promise<Notes>): Promise<void> {
+  const chunks = new Chunks()
+  const files: CutFile[] = []
+  for (const file of sourceFiles()) {
+    const before = chunks.count
+    const notes = await cut(file, chunks)
+    files.push({ ...notes, name: file.name, chunks: chunks.count - before })
+  }
+  writeFileSync(chunks.work('cuts.json'), JSON.stringify(files))
+}
+
+/** The notes of the job's partitioner; undefined when it made none. */
+export function cuts(): readonly CutFile[] | undefined {
+  const path = process.env['CUTS']
+  return path === undefined ? undefined : (JSON.parse(readFileSync(path, 'utf8')) as CutFile[])
+}
+
+/** Result files of one chunk. */
+export interface ChunkFiles {
+  readonly chunk: number
+  readonly files: readonly ProgramFile[]
+}
+
+/** The result files of all chunks, in order; `name` is what the task called them. */
+export function chunkResultFiles(wanted: (name: string) => boolean): readonly ChunkFiles[] {
+  const index = JSON.parse(readFileSync(variable('RESULTS_INDEX'), 'utf8')) as {
+    chunks: Record<string, string[]>
+    files: Record<string, { path: string }>
+  }
+  return Object.entries(index.chunks)
+    .map(([chunk, placed]) => ({
+      chunk: Number(chunk),
+      files: placed
+        .map(path => ({ name: index.files[path]?.path ?? path, path: join(variable('TASK_RESULTS_DIR'), path) }))
+        .filter(({ name }) => wanted(name))
+        .sort((a, b) => (a.name < b.name ? -1 : 1))
+    }))
+    .sort((a, b) => a.chunk - b.chunk)
+}
+
+/** All result files with a name like `kind`, in order, each named with its chunk. */
+export function listedResults(params: Readonly<Record<string, unknown>>, kind: RegExp): readonly ProgramFile[] {
+  const isSelected = selection(params)
+  return chunkResultFiles(name => isSelected(name) && kind.test(name)).flatMap(({ chunk, files }) =>
+    files.map(({ name, path }) => ({ name: `${name} of chunk ${chunk}`, path }))
+  )
+}
+
+/**
+ * Where an output goes. Its folder is made.
+ * @throws NS_E_PATH_UNSAFE as the name may be from a stranger's template, and not every machine has a sandbox
+ */
+export function outputPath(name: string): string {
+  const path = join(variable('OUTPUT_DIR'), checkRelativePath(name))
+  mkdirSync(dirname(path), { recursive: true })
+  return path
+}
+
+/** The files that the parameters `file` and `extension` select. */
+export function selection(params: Readonly<Record<string, unknown>>): (name: string) => boolean {
+  const { file, extension } = params as { file?: string; extension?: string }
+  const ending = extension === undefined ? '' : `.${extension.replace(/^\./, '').toLowerCase()}`
+  return name => (file === undefined || name === file) && name.toLowerCase().endsWith(ending)
+}
+
+/** Lines of stderr that are kept to explain a failure. */
+const LAST_LINES = 20
+
+/**
+ * Runs a program of the machine to its end.
+ * @param onLine told every line of stderr
+ * @returns what it wrote to stdout
+ */
+export async function call(name: string, args: readonly string[], onLine?: (line: string) => void): Promise<string> {
+  const child = spawn(name, args, { stdio: ['ignore', 'pipe', 'pipe'] })
+  const last: string[] = []
+  const output: Buffer[] = []
+  child.stdout.on('data', (bytes: Buffer) => output.push(bytes))
+  const lines = createInterface({ input: child.stderr })
+  lines.on('line', line => {
+    onLine?.(line)
+    last.push(line)
+    if (last.length > LAST_LINES) last.shift()
+  })
+  const code = await new Promise<number | null>((resolve, reject) => {
+    child.once('error', reject)
+    child.once('close', resolve)
+  })
+  if (code !== 0) throw new CallFailure(name, code, last)
+  return Buffer.concat(output).toString('utf8')
+}
+
+/** A program of the machine ended with an error. */
+export class CallFailure extends Error {
+  readonly lines: readonly string[]
+
+  constructor(name: string, code: number | null, lines: readonly string[]) {
+    super(`${name} ended with ${code === null ? 'a signal' : `code ${code}`}: ${lines.join('\n')}`)
+    this.lines = lines
+  }
+}

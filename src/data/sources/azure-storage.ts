@@ -1,0 +1,115 @@
+import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
+import { NightshiftError } from '../../model/errors.ts'
+import { turnToParse } from '../../util/breaks.ts'
+import { azureLogin } from './azure-login.ts'
+import { bucketStore, type BucketRefusal } from './bucket.ts'
+import type { Place } from './locations.ts'
+import { type Connections, ownEndpoint } from './network-guard.ts'
+import type { RemoteStore } from './remote-stores.ts'
+
+type AzurePlace = Extract<Place, { readonly kind: 'azure' }>
+
+/** Size of the parts of an upload, bytes. Azure takes at most 50,000 of them, so large files need larger ones. */
+const PART_BYTES = 8 * 1024 * 1024
+const MAX_PARTS = 50_000
+/** Parts on their way at a time. */
+const PARTS_AT_ONCE = 4
+/** Names in a page of a list. The library takes seconds for the usual 5000 if they are long, and nothing else runs. */
+const PAGE = { maxPageSize: 500 }
+
+/** Its answers are parsed in turn. A step that is given to the library in the usual way comes after its parser. */
+class TurnTakingClient extends BlobServiceClient {
+  constructor(url: string, credential: StorageSharedKeyCredential | undefined, options: object) {
+    super(url, credential, options)
+    this.storageClientContext.pipeline.addPolicy(
+      {
+        name: 'turnToParse',
+        sendRequest: async (request, next) => {
+          const answer = await next(request)
+          await turnToParse(answer.bodyAsText?.length ?? 0, request.abortSignal as AbortSignal | undefined)
+          return answer
+        }
+      },
+      { phase: 'Retry' }
+    )
+  }
+}
+
+/** Azure Blob Storage. The access key of the secret is the name of the storage account. */
+export function openAzureStorage(place: AzurePlace, connections: Connections): RemoteStore {
+  const { login } = place
+  if (login === undefined)
+    throw new NightshiftError('NS_E_CONFIG', 'an az:// address needs a secret with the name and key of the account', {
+      remedy: 'store one with "nightshift secret set ID --type azure", and name it'
+    })
+  const { account, endpoint, sas, key: accountKey } = azureLogin(login)
+  if (!/^[\w$][\w-]*$/.test(place.container))
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is no name of a container`, {
+      remedy: 'give the container alone as bucketName, and the folder in it as name'
+    })
+  const url = ownEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
+  // the library hands it on, though its types do not say so
+  const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
+  const container = new TurnTakingClient(
+    sas === undefined ? url : `${url}?${sas}`,
+    sas === undefined ? new StorageSharedKeyCredential(account, accountKey) : undefined,
+    options
+  ).getContainerClient(place.container)
+
+  return bucketStore(place, {
+    async find(key, abortSignal) {
+      try {
+        const { contentLength = 0, etag, metadata } = await container.getBlobClient(key).getProperties({ abortSignal })
+        return isDirectory(metadata) ? undefined : { key, size: contentLength, version: etag }
+      } catch (error) {
+        if ((error as RestError).statusCode === 404) return undefined
+        throw error
+      }
+    },
+    async *list(prefix, abortSignal) {
+      for await (const { segment } of container
+        .listBlobsFlat({ prefix, abortSignal, includeMetadata: true })
+        .byPage(PAGE))
+        yield segment.blobItems
+          .filter(({ metadata }) => !isDirectory(metadata))
+          .map(({ name, properties }) => ({ key: name, size: properties.contentLength ?? 0, version: properties.etag }))
+    },
+    async read({ key, version }, start, abortSignal) {
+      const conditions = version === undefined ? {} : { ifMatch: version }
+      const answer = await container.getBlobClient(key).download(start, undefined, { abortSignal, conditions })
+      return answer.readableStreamBody as AsyncIterable<Buffer>
+    },
+    async write(key, data, size, signal) {
+      const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
+      // not `AbortSignal.any`: Node keeps those for good that still have a listener, as the library leaves one
+      const over = new AbortController()
+      const [abortSignal, stop] = [over.signal, (): void => over.abort()]
+      signal.addEventListener('abort', stop)
+      // The library ends no request for a part itself: each would stay in memory after the upload was stopped, or when
+      // the server refuses it before it has read all.
+      const blob = container.getBlockBlobClient(key)
+      const stage = blob.stageBlock.bind(blob)
+      blob.stageBlock = async (id, body, length, given) => await stage(id, body, length, { ...given, abortSignal })
+      try {
+        await blob.uploadStream(data, partSize, PARTS_AT_ONCE, { abortSignal })
+      } finally {
+        signal.removeEventListener('abort', stop)
+        stop()
+      }
+    },
+    refusalOf: error => REASONS[(error as RestError).statusCode ?? 0]
+  })
+}
+
+/** With a hierarchical namespace a directory is an empty blob with this mark, and no slash at the end of its name. */
+function isDirectory(metadata: Readonly<Record<string, string>> = {}): boolean {
+  return Object.entries(metadata).some(([name, value]) => `${name}=${value}`.toLowerCase() === 'hdi_isfolder=true')
+}
+
+const RIGHTS = 'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
+const REASONS: Readonly<Record<number, BucketRefusal>> = {
+  401: ['access is denied', RIGHTS],
+  403: ['access is denied', RIGHTS],
+  404: ['there is no such container or file', RIGHTS],
+  412: ['the file was changed while it was read', 'run the job again when nothing writes there']
+}

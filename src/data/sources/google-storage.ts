@@ -1,0 +1,177 @@
+import { createPrivateKey } from 'node:crypto'
+import type { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import {
+  type ApiError,
+  type File,
+  type FileMetadata,
+  type GetFilesResponse,
+  IdempotencyStrategy,
+  RETRYABLE_ERR_FN_DEFAULT,
+  Storage
+} from '@google-cloud/storage'
+import { fetch } from 'undici'
+import { NightshiftError } from '../../model/errors.ts'
+import { retryAfterMs } from '../../util/http/retry-after.ts'
+import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
+import type { Place } from './locations.ts'
+import { type Connections, ownEndpoint } from './network-guard.ts'
+import type { RemoteStore } from './remote-stores.ts'
+import { skipBytes } from '../../util/skip-bytes.ts'
+
+type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
+
+/** Files up to this size are sent in one request, larger ones in pieces of it, bytes. */
+const PART_BYTES = 8 * 1024 * 1024
+/** What a page of a list has. With the notes that their owner can give to files it could have 50 MB. */
+const LISTED = 'items(name,size,generation,contentEncoding),nextPageToken'
+
+/** Google Cloud Storage with a service account, whose JSON file is the secret key. */
+export function openGoogleStorage(place: GooglePlace, connections: Connections): RemoteStore {
+  const { login } = place
+  if (login === undefined)
+    throw new NightshiftError('NS_E_CONFIG', 'a gs:// address needs a secret with the key of a service account', {
+      remedy: 'store one with "nightshift secret set ID --type gcs", and name it; public files can be read by https://'
+    })
+  const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
+  const storage = new Storage({
+    credentials: accountOf(login.secretKey, apiEndpoint === undefined),
+    // Files need no project. Without one the library would ask this machine's own account, and that of the user it
+    // would put in for each "{{projectId}}" of a name, however long that gets.
+    projectId: 'none',
+    // a second try writes the same
+    retryOptions: {
+      idempotencyStrategy: IdempotencyStrategy.RetryAlways,
+      // the library would not wait as long as `Retry-After` asks; its caller does
+      retryableErrorFn: error => retryAfterMs(error.response?.headers) === 0 && RETRYABLE_ERR_FN_DEFAULT(error)
+    },
+    ...(apiEndpoint === undefined ? {} : { apiEndpoint })
+  })
+  const bucket = storage.bucket(place.bucket)
+  // the library puts it into addresses as it is, and would hold a file of any size in memory as the list of the bucket
+  if (!/^\w[\w.-]*$/.test(bucket.name))
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is no name of a bucket`, {
+      remedy: 'give the bucket alone as bucketName, and the folder in it as name'
+    })
+  const objectOf = ({ name = '', size, generation, contentEncoding }: FileMetadata): StoredObject => ({
+    key: name,
+    size: contentEncoding?.toLowerCase() === 'gzip' ? undefined : Number(size),
+    version: String(generation)
+  })
+
+  return bucketStore(place, {
+    async find(key) {
+      // no file has such a name, and its address would be that of the bucket, or of its list with all notes
+      if (key === '.' || key === '..') return undefined
+      try {
+        const [metadata] = await bucket.file(key).getMetadata()
+        return objectOf({ ...metadata, name: key })
+      } catch (error) {
+        if ((error as ApiError).code === 404) return undefined
+        throw error
+      }
+    },
+    async *list(prefix) {
+      let next: object | null = { prefix, fields: LISTED }
+      while (next !== null) {
+        const page: GetFilesResponse = await bucket.getFiles({ ...next, autoPaginate: false })
+        yield ((page[2] as { readonly items?: readonly FileMetadata[] }).items ?? []).map(objectOf)
+        next = page[1]
+      }
+    },
+    // not with the stream of the library: it ends the process when it is stopped early, or a refusal breaks off
+    async read({ key, size, version = '' }, start, signal) {
+      const path = `b/${encodeURIComponent(bucket.name)}/o/${encodeURIComponent(key)}`
+      const uri = `${storage.baseUrl}/${path}?alt=media&generation=${encodeURIComponent(version)}`
+      // a gzip-encoded object has no ranges; the dispatcher decompresses it
+      const part: Record<string, string> =
+        size === undefined ? { 'accept-encoding': 'gzip' } : { range: `bytes=${start}-` }
+      const headers = { ...(await loginHeaders(storage, uri)), ...part }
+      const response = await fetch(uri, { headers, signal, dispatcher: connections.dispatcher }).catch(
+        (error: unknown) => {
+          throw (error as Error).cause ?? error
+        }
+      )
+      const { ok, status, body } = response
+      if (ok && body !== null) return skipBytes(body as AsyncIterable<Uint8Array>, status === 206 ? 0 : start)
+      await body?.cancel()
+      throw Object.assign(new Error(`its service answered ${status}`), { code: status, response })
+    },
+    async write(key, data, size, signal) {
+      const file = bucket.file(key)
+      if (size <= PART_BYTES) await file.save(await buffer(data), { resumable: false })
+      else await sendInParts(file, data, signal)
+    },
+    refusalOf: error => REASONS[(error as ApiError).code ?? 0]
+  })
+}
+
+/**
+ * The library would send the part that it has begun to its end, and try it again, after the upload was stopped. On a
+ * slow line those would pile up in memory, outside of their user's turns.
+ */
+async function sendInParts(file: File, data: Readable, signal: AbortSignal): Promise<void> {
+  const over = new AbortController()
+  // not as an option of the request: there the library puts a signal of its own
+  const adapter = async (request: object, send: (request: object) => Promise<unknown>): Promise<unknown> =>
+    await send({ ...request, signal: over.signal })
+  file.interceptors.push({ request: options => ({ uri: '', ...options, adapter }) })
+  try {
+    await pipeline(data, file.createWriteStream({ resumable: true, chunkSize: PART_BYTES }), { signal })
+  } finally {
+    over.abort()
+  }
+}
+
+/** What the library would send to say who asks. */
+async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Record<string, string>>> {
+  return await new Promise((resolve, reject) => {
+    storage.makeAuthenticatedRequest(
+      { uri },
+      { onAuthenticated: (error, request) => (error === null ? resolve({ ...request?.headers }) : reject(error)) }
+    )
+  })
+}
+
+/** How an RSA key begins, in hex: with its numbers, or with the name of its method. */
+const RSA_HEAD = /^3082.{4}020100(02|300d06092a864886f70d010101)/
+/** Longest numbers in it, bytes: enough for 4096 bits. */
+const MOST_KEY_BYTES = { n: 512, e: 4, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }
+
+/**
+ * A private key of usual numbers, and of nothing else. The library signs with it while nothing else runs: a made-up one
+ * takes seconds each time, though it is no longer than others.
+ */
+function usualKey(pem: string): string | undefined {
+  const der = Buffer.from(pem.split('-----')[2] ?? '', 'base64')
+  // one of another method can take as long to be read
+  const form = RSA_HEAD.exec(der.toString('hex', 0, 20))?.[1]
+  if (form === undefined) return undefined
+  const given = createPrivateKey({ key: der, format: 'der', type: form === '02' ? 'pkcs1' : 'pkcs8' })
+  const key = given.export({ format: 'jwk' })
+  if (Object.entries(MOST_KEY_BYTES).some(([name, most]) => Buffer.byteLength(key[name] as string, 'base64url') > most))
+    return undefined
+  return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' }).toString()
+}
+
+/** @param signs false for an emulator of the owner, which asks for no key */
+function accountOf(json: string, signs: boolean) {
+  try {
+    const { client_email, private_key: given } = JSON.parse(json) as Record<string, unknown>
+    const private_key = typeof given === 'string' && signs ? usualKey(given) : given
+    if (typeof client_email === 'string' && typeof private_key === 'string') return { client_email, private_key }
+  } catch {
+    // the error below says what is needed
+  }
+  throw new NightshiftError('NS_E_CONFIG', 'the secret key of a gcs secret is no service account', {
+    remedy: 'store the whole JSON file of a service account key as the secret key, or use gcp with HMAC keys'
+  })
+}
+
+const RIGHTS = 'check the names and the rights of the service account'
+const REASONS: Readonly<Record<number, BucketRefusal>> = {
+  401: ['its service does not know this account', RIGHTS],
+  403: ['access is denied', RIGHTS],
+  404: ['there is no such bucket, or the file was changed while it was read', RIGHTS]
+}

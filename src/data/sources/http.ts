@@ -1,0 +1,110 @@
+import { fetch, type Response } from 'undici'
+import { NightshiftError } from '../../model/errors.ts'
+import { checkRelativePath } from '../../model/paths.ts'
+import { nameOfPlace, type Place } from './locations.ts'
+import type { Connections } from './network-guard.ts'
+import type { RemoteStore } from './remote-stores.ts'
+import { skipBytes } from '../../util/skip-bytes.ts'
+
+type HttpPlace = Extract<Place, { readonly kind: 'http' }>
+
+/** One file by HTTP. */
+export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): RemoteStore {
+  const { url, login } = place
+  const basic = Buffer.from(`${login?.accessKey ?? ''}:${login?.secretKey ?? ''}`).toString('base64')
+  const refused = (why: string): NightshiftError =>
+    new NightshiftError('NS_E_INPUT_UNREADABLE', `${nameOfPlace(place)}: ${why}`, {
+      remedy: 'check the address and the secret, then run the job again'
+    })
+
+  async function get(headers: Readonly<Record<string, string>>, signal: AbortSignal): Promise<Response> {
+    const response = await fetch(url, {
+      // each redirect, and each look that is given up, would leave a connection for seconds
+      dispatcher: dispatcherUntil(signal),
+      signal,
+      headers: {
+        // a compressed answer has no ranges and no known length
+        'accept-encoding': 'identity',
+        ...(login === undefined ? {} : { authorization: `Basic ${basic}` }),
+        ...headers
+      }
+    }).catch((error: unknown) => {
+      // what went wrong, or the refusal of the network guard, comes wrapped
+      throw (error as Error).cause ?? error
+    })
+    if (response.ok) return response
+    await response.body?.cancel()
+    const { status } = response
+    // servers say so when they are busy; a new try may help
+    if (status >= 500 || status === 429 || status === 408)
+      throw Object.assign(new Error(`its server answered ${status}`), { response })
+    throw refused(REASONS[status] ?? `its server answered ${status}`)
+  }
+
+  /** what the server called the content when it was read from its beginning */
+  let version: string | undefined
+
+  async function* read(start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const range = { range: `bytes=${start}-`, ...(version === undefined ? {} : { 'if-range': version }) }
+    const response = await get(start === 0 ? {} : range, signal)
+    if (start === 0) version = versionOf(response)
+    // a server without ranges sends all again, and so does one with other content
+    const skip = response.status === 206 ? 0 : start
+    if (skip > 0 && (version === undefined || version !== versionOf(response))) {
+      await response.body?.cancel()
+      throw refused('the line broke, and the file has changed, or its server cannot say whether it did')
+    }
+    yield* skipBytes((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
+  }
+
+  return {
+    async list(signal) {
+      // not HEAD: signed addresses allow GET alone
+      const first = await get({}, signal)
+      await first.body?.cancel()
+      const length = isCompressed(first) ? null : first.headers.get('content-length')
+      return [{ path: fileName(first), ...(length === null ? {} : { size: Number(length) }), open: read }]
+    },
+    async write() {
+      throw notWritable()
+    }
+  }
+}
+
+export const notWritable = (): NightshiftError =>
+  new NightshiftError('NS_E_CONFIG', 'results cannot be written to an HTTP address', {
+    remedy: 'use a bucket as the destination'
+  })
+
+const REASONS: Readonly<Record<number, string>> = {
+  401: 'it asks for the user name and password of a secret of type "http", or refuses them',
+  403: 'access is denied',
+  404: 'there is no such file',
+  410: 'the file is gone',
+  416: 'the file was changed while it was read'
+}
+
+/** Some servers compress although they are asked not to. */
+const isCompressed = ({ headers }: Response): boolean => (headers.get('content-encoding') ?? 'identity') !== 'identity'
+
+/** What changes with the content. A weak tag does not promise the same bytes. */
+function versionOf(response: Response): string | undefined {
+  const tag = response.headers.get('etag') ?? 'W/'
+  if (isCompressed(response)) return undefined
+  return tag.startsWith('W/') ? (response.headers.get('last-modified') ?? undefined) : tag
+}
+
+/** The name the server gives the file, else the end of the address after all redirects. */
+function fileName(response: Response): string {
+  const said = response.headers.get('content-disposition') ?? ''
+  const encoded = /filename\*=UTF-8''([^;]+)/i.exec(said)?.[1]
+  const plain = /filename="?([^";]+)"?/i.exec(said)?.[1]
+  for (const name of [encoded, plain, new URL(response.url).pathname.split('/').at(-1)]) {
+    try {
+      if (name !== undefined && name !== '') return checkRelativePath(decodeURIComponent(name).replaceAll('/', '_'))
+    } catch {
+      // a name that cannot be a file's name here; the next one is tried
+    }
+  }
+  return 'data.bin'
+}

@@ -1,0 +1,290 @@
+import { type ClientRequest, type ClientRequestArgs, Agent as HttpAgent } from 'node:http'
+import { Agent as HttpsAgent } from 'node:https'
+import { BlockList, isIP, isIPv6, type LookupFunction, Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import type { TLSSocket } from 'node:tls'
+import type { Dispatcher } from 'undici'
+import { NightshiftError } from '../../model/errors.ts'
+import { resetAtClose } from '../../util/http/close-by-reset.ts'
+import { boundedDispatcher, refusePadding } from '../../util/http/http-client.ts'
+import { addressesOfName } from '../../util/http/name-lookup.ts'
+import { requireSpareFiles } from '../../util/open-files.ts'
+import {
+  forwardPlainHttp,
+  type Target,
+  type Tunnel,
+  tunnelByEnvironment,
+  withoutBrackets
+} from '../../util/http/proxy.ts'
+import { connectInTurns, connectorInTurns } from '../../util/http/tls-turns.ts'
+
+const INNER = new BlockList()
+for (const [address, bits] of [
+  ['0.0.0.0', 8],
+  ['10.0.0.0', 8],
+  ['100.64.0.0', 10],
+  ['127.0.0.0', 8],
+  // Azure tells a machine its secrets there
+  ['168.63.129.16', 32],
+  ['169.254.0.0', 16],
+  ['172.16.0.0', 12],
+  ['192.0.0.0', 24],
+  ['192.168.0.0', 16],
+  ['198.18.0.0', 15],
+  ['224.0.0.0', 3]
+] as const)
+  INNER.addSubnet(address, bits)
+for (const [address, bits] of [
+  ['::', 96],
+  ['::ffff:0:0:0', 96],
+  ['64:ff9b::', 96],
+  ['64:ff9b:1::', 48],
+  ['2001::', 32],
+  ['2002::', 16],
+  ['fc00::', 7],
+  ['fe80::', 10],
+  ['fec0::', 10],
+  ['ff00::', 8]
+] as const)
+  INNER.addSubnet(address, bits, 'ipv6')
+
+/**
+ * True for loopback, private and link-local addresses, in every spelling: those of the coordinator's own network. Also
+ * for the public ones of this machine and its network: what connects to them from here comes past the firewall.
+ */
+export function isInnerAddress(ip: string): boolean {
+  const family = isIPv6(ip) ? 'ipv6' : 'ipv4'
+  return INNER.check(ip, family) || ownNetworks().check(ip, family)
+}
+
+/** True for public IPv4 addresses of the machine's network. At a provider of servers, anybody can rent one. */
+export function isPublicNeighbour(ip: string): boolean {
+  return ownNetworks('ipv4').check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')
+}
+
+/** They may change at any time, and to ask for them takes no longer than looking a name up. */
+function ownNetworks(only?: 'ipv4'): BlockList {
+  const own = new BlockList()
+  for (const { address, bits, family } of publicNetworks())
+    if (family === (only ?? family)) own.addSubnet(address, bits, family)
+  return own
+}
+
+/** No IPv4 network is wider. A tunnel that says so means the internet behind it. */
+const FEWEST_BITS = 8
+
+/** The networks of this machine that have public addresses, as in a university. */
+export function publicNetworks(): readonly { address: string; bits: number; family: 'ipv4' | 'ipv6' }[] {
+  return Object.values(networkInterfaces())
+    .flatMap(found => found ?? [])
+    .map(({ address, family, cidr, internal }) =>
+      family === 'IPv6'
+        ? { address, bits: internal ? 128 : 64, family: 'ipv6' as const }
+        : { address, bits: Math.max(FEWEST_BITS, Number(cidr?.split('/')[1] ?? 32)), family: 'ipv4' as const }
+    )
+    .filter(({ address, family }) => !INNER.check(address, family))
+}
+
+/** Throws where a host has an address that is closed to users. */
+type CheckAddress = (host: string, ip: string) => void
+
+const refusingInner =
+  (routers: () => readonly string[]): CheckAddress =>
+  (host, ip) => {
+    const ofRouters = new BlockList()
+    for (const address of routers()) ofRouters.addAddress(address)
+    if (!isInnerAddress(ip) && !ofRouters.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
+    // not where: any user could look up all names of that network
+    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
+      remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
+    })
+  }
+
+/** Looks a name up. It is refused when any of its addresses is. */
+const guardedLookup =
+  (check: CheckAddress): LookupFunction =>
+  (host, options, done) => {
+    addressesOfName(host, options)
+      .catch((error: Error) => {
+        throw Object.assign(error, { message: `the name ${host} could not be looked up` })
+      })
+      .then(found => {
+        for (const { address } of found) check(host, address)
+        return found
+      })
+      .then(
+        found => (options.all === true ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family)),
+        (error: NodeJS.ErrnoException) => done(error, '')
+      )
+  }
+
+/** An address that is written as numbers is never looked up, so it is checked before the connection. */
+function checkNumbers(host: string, check: CheckAddress): void {
+  const ip = withoutBrackets(host)
+  if (isIP(ip) !== 0) check(ip, ip)
+}
+
+/**
+ * Checks a target before a proxy is asked for it. The proxy looks a name up again and may get another address. TLS
+ * would then fail on the certificate; without TLS, the proxy is given the checked address instead of the name.
+ */
+async function checkedHost({ protocol, hostname }: Target, check: CheckAddress): Promise<string> {
+  const found = await addressesOfName(withoutBrackets(hostname)).catch(() => {
+    throw new Error(
+      `the name ${hostname} could not be looked up; ` +
+        'if only the proxy resolves names, start the coordinator with --allow-inner-sources'
+    )
+  })
+  for (const { address } of found) check(hostname, address)
+  return protocol === 'https:' ? hostname : ((found.find(({ family }) => family === 4) ?? found[0])?.address ?? '')
+}
+
+/**
+ * The address of a service that a secret names in place of the usual one, for a library that makes its own connections.
+ * @throws NS_E_CONFIG where that is not allowed
+ */
+export function ownEndpoint(endpoint: string | undefined, { allowsEndpoints }: Connections): string | undefined {
+  if (endpoint === undefined || allowsEndpoints) return endpoint
+  throw new NightshiftError('NS_E_CONFIG', 'the secret names an endpoint of its own, which this service may not have', {
+    remedy: 'take "endpoint" out of the secret, or use it as the owner of a coordinator with --allow-inner-sources'
+  })
+}
+
+/** How connections to addresses that users name are made. */
+export interface Connections {
+  /** whether libraries that make their own, which nothing here guards, may be told where to */
+  readonly allowsEndpoints: boolean
+  readonly dispatcher: Dispatcher
+  /** One that keeps no connection for later, and gives up one that is not made yet when its signal aborts. */
+  readonly dispatcherUntil: (signal: AbortSignal) => Dispatcher
+  readonly httpAgent: HttpAgent
+  readonly httpsAgent: HttpsAgent
+  readonly close: () => Promise<void>
+}
+
+/** Longest silence in the middle of an answer, milliseconds. */
+export const SILENCE_MS = 60_000
+/** How long a connection is kept that is not in use, milliseconds: its server could leave thousands open for good. */
+export const IDLE_MS = 4_000
+
+/**
+ * Opens connections for users' data.
+ * @param allowInner whether they may lead into the coordinator's own network. If not, each redirect is checked, too.
+ * @param routers the public IPv4 addresses of that network's routers, which show their settings there to those inside
+ */
+export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
+  const refuse = allowInner ? () => undefined : refusingInner(routers)
+  const check: CheckAddress = (host, ip) => {
+    refuse(host, ip)
+    requireSpareFiles()
+  }
+  const lookup = guardedLookup(check)
+  // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
+  const options = { keepAlive: true, timeout: IDLE_MS, lookup }
+  const tunnel = tunnelByEnvironment(allowInner ? undefined : async target => await checkedHost(target, check))
+  const dispatcherUntil = (signal?: AbortSignal): Dispatcher =>
+    guardedDispatcher(check, tunnel, signal).compose(allowInner ? [forwardPlainHttp] : [])
+  const dispatcher = dispatcherUntil()
+  const httpAgent = new HttpAgent(options)
+  const httpsAgent = new HttpsAgent(options)
+  const dial = httpAgent.createConnection.bind(httpAgent)
+  httpAgent.createConnection = (given: DialOptions, done) => given.proxied ?? resetAtClose(dial(given, done) as Socket)
+  shakeHandsInTurns(httpsAgent, lookup)
+  for (const agent of [httpAgent, httpsAgent]) {
+    checkAnswers(agent)
+    requireIdleSilence(agent)
+    checkConnections(agent, check, tunnel)
+  }
+  return {
+    allowsEndpoints: allowInner,
+    dispatcher,
+    dispatcherUntil,
+    httpAgent,
+    httpsAgent,
+    close: async () => {
+      httpAgent.destroy()
+      httpsAgent.destroy()
+      await dispatcher.destroy()
+    }
+  }
+}
+
+function guardedDispatcher(check: CheckAddress, tunnel: Tunnel, signal?: AbortSignal): Dispatcher {
+  const dial = connectorInTurns({ lookup: guardedLookup(check), tunnel }, signal)
+  // a server that is asked to close may not say where its content ends, and a broken line would look like that end
+  const idleMs = signal === undefined ? IDLE_MS : 1
+  return boundedDispatcher({
+    bodyTimeout: SILENCE_MS,
+    headersTimeout: SILENCE_MS,
+    keepAliveTimeout: idleMs,
+    keepAliveMaxTimeout: idleMs,
+    connect: (target, done) => {
+      try {
+        checkNumbers(target.hostname, check)
+        dial(target, done)
+      } catch (refused) {
+        done(refused as Error, null)
+      }
+    }
+  })
+}
+
+type DialOptions = ClientRequestArgs & { readonly proxied?: Socket }
+
+function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {
+  const dial = agent.createConnection.bind(agent) as (options: object) => TLSSocket
+  agent.createConnection = ({ proxied, ...options }: DialOptions) =>
+    connectInTurns(
+      { host: options.host ?? '', port: Number(options.port), lookup },
+      socket => dial({ ...options, socket }),
+      proxied
+    )
+}
+
+function checkConnections(agent: HttpAgent, check: CheckAddress, tunnel: Tunnel): void {
+  const dial = agent.createConnection.bind(agent) as (options: DialOptions, done?: unknown) => Socket
+  const protocol = agent instanceof HttpsAgent ? 'https:' : 'http:'
+  agent.createConnection = (options, done) => {
+    const fail = (error: unknown): void => {
+      // Node has begun a list of connections to it, and would keep that for good
+      const name = agent.getName(options)
+      if (agent.sockets[name]?.length === 0) Reflect.deleteProperty(agent.sockets, name)
+      // the request fails with it, as with any error of a connection
+      done?.(error as Error, new Socket())
+    }
+    try {
+      checkNumbers(options.host ?? '', check)
+      const opening = tunnel({ protocol, hostname: options.host ?? '', port: String(options.port) })
+      if (opening === undefined) return dial(options, done)
+      opening.then(proxied => done?.(null, dial({ ...options, proxied }))).catch(fail)
+    } catch (refused) {
+      fail(refused)
+    }
+    return undefined
+  }
+}
+
+function checkAnswers(agent: HttpAgent): void {
+  const inner = agent as HttpAgent & { addRequest: (request: ClientRequest, ...rest: unknown[]) => void }
+  const add = inner.addRequest.bind(agent)
+  inner.addRequest = (request, ...rest) => {
+    refusePadding(request)
+    // Node would close such a request with neither an answer nor an error: its job would wait for good, past its end
+    request.once('upgrade', (_, socket) => {
+      socket.destroy()
+      request.emit('error', new Error('its server answered with a change to another protocol'))
+    })
+    add(request, ...rest)
+  }
+}
+
+/** Node reads on where a connection is not in use, and each byte restarts its idle time: it would never end. */
+function requireIdleSilence(agent: HttpAgent): void {
+  const keep = agent.keepSocketAlive.bind(agent)
+  const reuse = agent.reuseSocket.bind(agent)
+  function end(this: Socket): void {
+    this.destroy()
+  }
+  agent.keepSocketAlive = socket => keep(socket.on('data', end))
+  agent.reuseSocket = (socket, request) => reuse(socket.off('data', end), request)
+}

@@ -1,0 +1,120 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
+import { type Backoff, backoff } from '../../util/backoff.ts'
+import { retryAfterMs } from '../../util/http/retry-after.ts'
+import { openHttp } from './http.ts'
+import type { Place } from './locations.ts'
+import type { Connections } from './network-guard.ts'
+
+/** A file at a place outside of this machine. */
+export interface RemoteFile {
+  /** relative, `/`-separated */
+  readonly path: string
+  /** absent where the place does not say it before the last byte */
+  readonly size?: number
+  /** The content from byte `start` on. */
+  readonly open: (start: number, signal: AbortSignal) => AsyncIterable<Uint8Array>
+}
+
+/**
+ * A place outside of this machine, opened with the job's own keys. It throws a NightshiftError for a reason that a new
+ * try would not change, and any other error for the rest.
+ */
+export interface RemoteStore {
+  /**
+   * The files there: one, those of a folder, or those that match a pattern. Empty when there is none.
+   * @param whileLong is waited for before a list that takes much memory goes on
+   */
+  readonly list: (signal: AbortSignal, whileLong?: () => Promise<void>) => Promise<readonly RemoteFile[]>
+  /** Writes a file below the folder of the place. It appears when it is whole. */
+  readonly write: (path: string, data: AsyncIterable<Uint8Array>, size: number, signal: AbortSignal) => Promise<void>
+}
+
+/** Opens a place. The library of its service is loaded only here. A new service is added here. */
+export async function openRemoteStore(place: Place, connections: Connections): Promise<RemoteStore> {
+  switch (place.kind) {
+    case 's3':
+      return (await import('./s3.ts')).openS3(place, connections)
+    case 'http':
+      return openHttp(place, connections)
+    case 'gcs':
+      return (await import('./google-storage.ts')).openGoogleStorage(place, connections)
+    case 'azure':
+      return (await import('./azure-storage.ts')).openAzureStorage(place, connections)
+  }
+}
+
+/** Tries without success before a place is given up. */
+const MAX_TRIES = 6
+const WAIT: Backoff = { firstMs: 250, mostMs: 10_000 }
+const MAX_RETRY_AFTER_MS = 15 * 60_000
+
+/** Errors carry the response that caused them: as `$response` in the AWS library, else as `response`. */
+type ResponseError = Partial<Record<'response' | '$response', { readonly headers?: object }>>
+
+/**
+ * Reads a remote file to its end. When the line breaks, it goes on at the byte where it stopped.
+ * @throws NS_E_INPUT_UNREADABLE when nothing more comes, or at once for a reason that a new try would not change
+ */
+export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  let at = 0
+  for (let failures = 0; ;) {
+    try {
+      for await (const bytes of file.open(at, signal)) {
+        at += bytes.length
+        failures = 0
+        yield bytes
+      }
+      if (file.size === undefined || at === file.size) return
+      if (at > file.size)
+        throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file.path} has grown since it was listed`, {
+          remedy: 'run the job again when nothing writes there'
+        })
+      throw new Error(`it broke off after ${at} of ${file.size} bytes`)
+    } catch (error) {
+      failures++
+      await beforeNextTry(
+        { code: 'NS_E_INPUT_UNREADABLE', what: `${file.path} could not be read`, signal },
+        failures,
+        error
+      )
+    }
+  }
+}
+
+interface Patience {
+  /** of the error when all tries have failed */
+  readonly code: ErrorCode
+  /** what could not be done, for people */
+  readonly what: string
+  readonly signal: AbortSignal
+}
+
+/** Does something with a remote place, and does it again when it fails for a reason that may go away. */
+export async function untilDone<T>(work: () => Promise<T>, patience: Patience): Promise<T> {
+  for (let failures = 1; ; failures++) {
+    try {
+      return await work()
+    } catch (error) {
+      await beforeNextTry(patience, failures, error)
+    }
+  }
+}
+
+/** Waits a while. Throws when a new try makes no sense. */
+async function beforeNextTry({ code, what, signal }: Patience, failures: number, error: unknown): Promise<void> {
+  if (signal.aborted || error instanceof NightshiftError) throw error
+  if (failures >= MAX_TRIES)
+    throw new NightshiftError(code, `${what}: ${errorMessage(error)}`, {
+      remedy: 'check that its server is up and reached from here, then "nightshift job retry"',
+      cause: error
+    })
+  const { response, $response } = (error ?? {}) as ResponseError
+  const askedMs = retryAfterMs((response ?? $response)?.headers)
+  if (askedMs > MAX_RETRY_AFTER_MS)
+    throw new NightshiftError(code, `${what}: its server asks to wait ${Math.ceil(askedMs / 60_000)} minutes`, {
+      remedy: 'run "nightshift job retry" after that time',
+      cause: error
+    })
+  await sleep(Math.max(askedMs, backoff(WAIT, failures, Math.random())), undefined, { signal })
+}

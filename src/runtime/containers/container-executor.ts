@@ -1,0 +1,396 @@
+import { existsSync } from 'node:fs'
+import type { LocalImage } from '../images/library.ts'
+import { registryTraffic } from '../images/registry.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { type Image, imageArchitecture } from '../../model/machine.ts'
+import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
+import type { ContainerTask, Executor, Exposure, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
+import { processMark } from '../processes.ts'
+import { selfTestFailure } from '../self-test.ts'
+import { RunningTasks } from '../running-tasks.ts'
+import { Slots } from '../../util/waiting-line.ts'
+import { inputBytes } from '../task-layout.ts'
+import { DirectContainers } from './direct-containers.ts'
+import { abortable, engineIsGone, failureOf, findSocket, firstProcessOf, LABEL, statusOf } from './engine.ts'
+import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
+import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
+import { containerGpuLimits } from '../gpus/containers.ts'
+import { GpuPool } from '../gpus/pool.ts'
+import { KernelWatch } from './kernel-watch.ts'
+import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
+import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
+import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
+
+export interface ContainerExecutorOptions {
+  /**
+   * the engine's socket, or `none` to do without one; default: the first that works at the time of the self-test, and
+   * none where none does
+   */
+  readonly socket?: string
+  /** this node's id, a label of its containers */
+  readonly node: string
+  /** a folder that this executor has for itself and that the engine sees under the same path */
+  readonly scratchDir: string
+  /** containers that run at the same time; as many again are created ahead */
+  readonly slots: number
+  /** cores of one container */
+  readonly coresPerSlot: number
+  /** most that one may ask for; default: those of all */
+  readonly cores?: number
+  readonly rules: ImageRules
+  /** the owner takes containers of strangers and members too; default false */
+  readonly ofOthers?: boolean
+  /** names of images that the owner allows and denies now; default: all are allowed */
+  readonly imageNames?: () => OwnerRules['images'] | undefined
+  /** tasks that ask for it may reach the internet, but not this machine's network; default false */
+  readonly egress?: boolean
+  /** the public addresses at which peers say that they see this machine; default: none */
+  readonly seenAt?: () => readonly string[]
+  /** the engine's name of an OCI runtime that every container must use */
+  readonly runtime?: string
+  readonly gpus?: GpuPool
+  /** for a caller that does not enforce `features.gpus.ownerOnly` */
+  readonly gpusNeedEngine?: boolean
+  /** scheduling priority of new containers, 0 to 19; default 0 */
+  readonly niceness?: () => number
+  readonly log?: (message: string) => void
+}
+
+/** In place of an engine's socket: containers run without one. */
+export const NO_ENGINE = 'none'
+
+/** What a task may ask of this machine's containers. */
+interface ContainerFeatures {
+  readonly runtimes: readonly string[]
+  readonly egress: boolean
+  readonly architecture: string
+  readonly gpus: ContainerGpuLimits
+}
+
+/** Runs `docker` blocks, which may be hostile, in containers of Docker Engine or Podman. */
+export class ContainerExecutor implements Executor {
+  readonly platform = 'docker'
+  readonly isolation = 'container'
+  readonly #options: ContainerExecutorOptions
+  readonly #log: (message: string) => void
+  readonly #mark: string
+  readonly #slots: Slots
+  /** tasks whose container exists or is being created */
+  readonly #prepared: Slots
+  readonly #gpus: GpuPool
+  readonly #kernel: KernelWatch
+  readonly #tasks = new RunningTasks()
+  readonly #used = { cpuMs: 0, trafficBytes: 0 }
+  /** the count is of the whole process */
+  readonly #registryBytesBefore = registryTraffic()
+  #workspace: Workspace | undefined
+  /** containers without an engine */
+  #direct: DirectContainers | undefined
+  #hasInit = true
+  /** see `OUT_OF_REACH` */
+  #canEndAll = false
+
+  constructor(options: ContainerExecutorOptions) {
+    this.#options = options
+    this.#log = options.log ?? (() => undefined)
+    this.#mark = processMark() ?? `${process.pid}-0`
+    this.#slots = new Slots(options.slots)
+    this.#prepared = new Slots(options.slots * 2)
+    this.#gpus = options.gpus ?? new GpuPool()
+    this.#kernel = new KernelWatch(this.#log)
+  }
+
+  /** Processor time that was measured of all containers so far, milliseconds. */
+  get cpuMs(): number {
+    return this.#used.cpuMs
+  }
+
+  /** Traffic that was measured of all containers so far, with that for images from registries, bytes. */
+  get trafficBytes(): number {
+    return this.#used.trafficBytes + registryTraffic() - this.#registryBytesBefore
+  }
+
+  /** Room that the images of tasks take, and the results of those that run, bytes. */
+  get diskBytes(): number {
+    const place = this.#workspace ?? this.#direct
+    return place === undefined ? 0 : place.images.bytes + place.areas.bytes
+  }
+
+  /** Undefined until the self-test has passed. */
+  get features(): ContainerFeatures | undefined {
+    const gpus = containerGpuLimits(this.#gpus.devices(), this.#workspace?.engine.info, this.#options.gpusNeedEngine)
+    if (this.#direct !== undefined) return { runtimes: [], egress: false, gpus, architecture: imageArchitecture() }
+    if (this.#workspace === undefined) return undefined
+    const { engine, egress } = this.#workspace
+    return {
+      runtimes: this.#runtimes(engine.info.runtimes),
+      egress: egress !== undefined,
+      gpus,
+      architecture: engine.info.architecture
+    }
+  }
+
+  /** Why apps of other people must not run in these containers; known once the self-test has passed. */
+  get exposure(): Exposure | undefined {
+    if (this.#options.ofOthers !== true) return NOT_OPENED
+    const workspace = this.#workspace
+    if (workspace === undefined) return exposureToContainers(this.#direct?.hasKernelLimits === true)
+    if (!this.#canEndAll) return OUT_OF_REACH
+    return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)
+  }
+
+  /**
+   * Connects to an engine, or does without one; removes what a killed node left, and runs a task. May be repeated.
+   * @throws NS_E_PLATFORM when containers cannot run here
+   */
+  async selfTest(signal: AbortSignal): Promise<void> {
+    await this.#closeParts()
+    const named = this.#options.socket
+    const socket = named === NO_ENGINE ? undefined : (named ?? findSocket())
+    if (socket !== undefined) {
+      try {
+        await this.#openEngine(socket, signal)
+        return
+      } catch (error) {
+        // the owner wants this engine and no other
+        if (named !== undefined || signal.aborted) throw error
+        this.#log(`The engine at ${socket} is not used: ${errorMessage(error)}`)
+      }
+    }
+    await this.#openDirect(signal)
+  }
+
+  async #openDirect(signal: AbortSignal): Promise<void> {
+    const { scratchDir, rules, coresPerSlot, slots, cores = coresPerSlot * slots, niceness, runtime } = this.#options
+    if (runtime !== undefined)
+      throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, which needs an engine`, {
+        remedy: 'start Docker; the worker tries again by itself'
+      })
+    const direct = await DirectContainers.open({
+      scratchDir,
+      rules,
+      imageNames: this.#options.imageNames,
+      slots: this.#slots,
+      gpus: this.#gpus,
+      kernel: this.#kernel,
+      coresPerSlot,
+      cores,
+      niceness: niceness ?? (() => 0),
+      log: this.#log
+    })
+    try {
+      const empty = await direct.emptyImage()
+      const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
+        await direct.runIn(empty, task, io, SELF_TEST_CONTAINER)
+      const failure = await selfTestFailure(run, 'docker', selfTestProgram(), signal)
+      if (failure !== undefined)
+        throw new NightshiftError('NS_E_PLATFORM', `containers do not run here: ${failure.message} ${failure.stderr}`, {
+          remedy: 'install Docker or Podman'
+        })
+    } catch (error) {
+      await direct.close()
+      throw error
+    }
+    this.#direct = direct
+  }
+
+  async #openEngine(socket: string, signal: AbortSignal): Promise<void> {
+    const { node, scratchDir, rules } = this.#options
+    const workspace = await openWorkspace(
+      {
+        socket,
+        node,
+        mark: this.#mark,
+        scratchDir,
+        rules,
+        imageNames: this.#options.imageNames,
+        egress: this.#options.egress === true,
+        runtime: this.#options.runtime,
+        seenAt: this.#options.seenAt ?? (() => []),
+        onTraffic: bytes => (this.#used.trafficBytes += bytes),
+        log: this.#log
+      },
+      signal
+    )
+    try {
+      await this.#testEngine(workspace, signal)
+    } catch (error) {
+      await closeWorkspace(workspace)
+      throw error
+    }
+    this.#workspace = workspace
+  }
+
+  /** Resolves when the engine answers, rejects when it does not. */
+  async ping(signal: AbortSignal): Promise<void> {
+    if (this.#direct !== undefined) return
+    if (this.#workspace === undefined) throw new NightshiftError('NS_E_PLATFORM', 'no engine is connected')
+    await abortable(this.#workspace.engine.api.ping(), signal)
+  }
+
+  /** Whether there is an engine to try. */
+  hasSocket(): boolean {
+    const socket = this.#options.socket ?? findSocket()
+    return socket !== undefined && existsSync(socket)
+  }
+
+  /** The engine's image of this name; undefined without one, or without an engine. */
+  async localImage(reference: string): Promise<LocalImage | undefined> {
+    if (this.#workspace === undefined) return undefined
+    const image = this.#workspace.engine.api.getImage(reference)
+    try {
+      const { Id, RepoDigests } = await image.inspect()
+      return {
+        id: Id.slice('sha256:'.length),
+        pulled: (RepoDigests ?? []).length > 0 && this.#workspace.engine.info.name === 'docker',
+        save: async signal => (await abortable(image.get(), signal)) as unknown as AsyncIterable<Uint8Array>
+      }
+    } catch (error) {
+      if (statusOf(error) === 404 || engineIsGone(error)) return undefined
+      throw error
+    }
+  }
+
+  async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    return await this.#tasks.run(io, async io => await this.#run(task, io))
+  }
+
+  async fetchImage(
+    image: Image,
+    from: string,
+    { imagePart, signal }: Pick<TaskIo, 'imagePart' | 'signal'>,
+    sender = from
+  ): Promise<(() => void) | FailedOutcome> {
+    const images = (this.#workspace ?? this.#direct)?.images
+    if (images === undefined) return withoutRun(sandboxFailure('the container engine is away'))
+    try {
+      await images.acquire(image, imagePart, signal, from, sender)
+      return () => images.release(image)
+    } catch (error) {
+      return withoutRun(failureOf(error, signal))
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#tasks.close()
+    await this.#closeParts()
+  }
+
+  async #closeParts(): Promise<void> {
+    const [workspace, direct] = [this.#workspace, this.#direct]
+    this.#workspace = undefined
+    this.#direct = undefined
+    await this.#tasks.ended()
+    if (workspace !== undefined) await closeWorkspace(workspace)
+    await direct?.close()
+  }
+
+  async #testEngine(workspace: Workspace, signal: AbortSignal): Promise<void> {
+    const { runtime } = this.#options
+    const { name, runtimes } = workspace.engine.info
+    // Docker refuses one that it does not have
+    if (runtime !== undefined && name === 'podman' && !runtimes.includes(runtime))
+      throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, and Podman takes another`, {
+        remedy: `start Podman with "--runtime ${runtime}", or use Docker; the worker tries again by itself`
+      })
+    const image = await importEmptyImage(workspace.engine, this.#mark)
+    const beforeStart: TaskHost['beforeStart'] = async container => {
+      this.#canEndAll = name === 'docker' || (await firstProcessOf(container)) !== undefined
+    }
+    const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
+      await runInContainer({ ...this.#host(workspace), beforeStart }, task, io, image, SELF_TEST_CONTAINER)
+    try {
+      for (const init of [true, false]) {
+        this.#hasInit = init
+        const failure = await selfTestFailure(run, 'docker', selfTestProgram(), signal)
+        if (failure === undefined) return
+        const why = failure.message + selfTestHint(failure.exitCode)
+        if (init && /init/.test(why)) {
+          this.#log(`Containers run without an init process: ${why}`)
+          continue
+        }
+        throw new NightshiftError(
+          'NS_E_PLATFORM',
+          `the engine at ${workspace.engine.socket} cannot run tasks: ${why}`,
+          { remedy: 'repair the engine; the worker tries again by itself' }
+        )
+      }
+    } finally {
+      await image.remove()
+    }
+  }
+
+  async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    const { container } = task
+    if (container === undefined) throw new NightshiftError('NS_E_INTERNAL', `the task ${task.id} names no image`)
+    if (!(await this.#prepared.acquire(io.signal))) return withoutRun(cancelledFailure())
+    try {
+      const workspace = this.#workspace
+      if (workspace === undefined && this.#direct === undefined)
+        return withoutRun(sandboxFailure('the container engine is away'))
+      const refusal = this.#refusal(task, container)
+      if (refusal !== undefined) return withoutRun(refusal)
+      if (workspace === undefined)
+        return (await this.#direct?.run(task, io, container)) ?? withoutRun(cancelledFailure())
+      try {
+        return await this.#withImage(workspace, task, io, container)
+      } catch (error) {
+        if (!(error instanceof ImageGone)) throw error
+        return await this.#withImage(workspace, task, io, container)
+      }
+    } catch (error) {
+      return withoutRun(failureOf(error, io.signal))
+    } finally {
+      this.#prepared.release()
+    }
+  }
+
+  async #withImage(workspace: Workspace, task: Task, io: TaskIo, container: ContainerTask): Promise<TaskOutcome> {
+    const image = await workspace.images.acquire(container.image, io.imagePart, io.signal)
+    try {
+      return await runInContainer(this.#host(workspace), task, io, image, container)
+    } finally {
+      workspace.images.release(container.image)
+    }
+  }
+
+  #host(workspace: Workspace): TaskHost {
+    const { node, slots, coresPerSlot, cores = coresPerSlot * slots, runtime, scratchDir, niceness } = this.#options
+    return {
+      workspace,
+      scratchDir,
+      coresPerSlot,
+      cores,
+      slots: this.#slots,
+      gpus: this.#gpus,
+      kernel: this.#kernel,
+      init: this.#hasInit,
+      used: this.#used,
+      closing: this.#tasks.signal,
+      log: this.#log,
+      labels: { [LABEL.node]: node, [LABEL.process]: this.#mark },
+      runtime,
+      niceness: niceness?.() ?? 0
+    }
+  }
+
+  /** What a task may ask for: only what the owner names, because another runtime may isolate less. */
+  #runtimes(known: readonly string[]): readonly string[] {
+    return known.filter(name => name === this.#options.runtime)
+  }
+
+  /** Why this machine does not take a task; undefined when it does. */
+  #refusal(task: Task, container: ContainerTask): Failure | undefined {
+    const refuse = (message: string): Failure => ({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message })
+    if (container.network !== 'none' && container.isOwn !== true && this.features?.egress !== true)
+      return refuse('the task asks for network egress, which this machine does not give')
+    const runtime = container.runtime
+    if (runtime !== undefined && this.features?.runtimes.includes(runtime) !== true)
+      return refuse(`the task asks for the runtime ${runtime}, which this machine does not offer`)
+    if (inputBytes(task) > 64 * 1024 ** 3) return memoryFailure(task.limits, 'its input alone is larger')
+    const obstacle = gpuCountOf(container.gpus) > 0 ? this.features?.gpus.obstacle : undefined
+    if (obstacle !== undefined) return refuse(`containers get no GPU on this machine: ${obstacle}`)
+    return undefined
+  }
+}

@@ -1,0 +1,257 @@
+import { randomUUID } from 'node:crypto'
+import { createWriteStream, existsSync, renameSync } from 'node:fs'
+import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { checkNames, ImageTree } from '../images/image-tree.ts'
+import { withNameMemory } from '../images/name-memory.ts'
+import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Image } from '../../model/machine.ts'
+import { removeFile, removeTree } from '../../fs/remove-tree.ts'
+import { Turns } from '../../util/waiting-line.ts'
+import { passableFolder } from '../task-folders.ts'
+import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
+import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
+
+const HASH = /^[0-9a-f]{64}$/
+
+/** What is kept of an image beside its files. */
+interface Kept extends ReadyImage {
+  /** the coordinator that sent it */
+  readonly from: string
+  readonly layers: readonly string[]
+  readonly bytes: number
+  readonly madeAtMs: number
+}
+
+/** What is in memory of each image. */
+interface Listed extends KeptImage {
+  readonly from: string
+  readonly layers: ReadonlySet<string>
+}
+
+const RECORD = 'image.json'
+
+/**
+ * Images in folders. Each layer is unpacked once, and all images that have it share its files by hard links. That takes
+ * no mount, so it works for every user.
+ */
+export class FolderImageStore implements ImageStore {
+  readonly #layers: string
+  readonly #images: string
+  /** by key; their records can have megabytes each, too much to read them all for each image that is asked for */
+  readonly #listed = new Map<string, Listed>()
+  /** layers of each image that is being made */
+  readonly #making = new Set<readonly string[]>()
+  /** ends of the layers that are being unpacked, by folder */
+  readonly #unpacking = new Map<string, Promise<unknown>>()
+  /** by the sender of images, see `#inTurn` */
+  readonly #turns = new Turns()
+
+  private constructor(dir: string) {
+    this.#layers = join(dir, 'layers')
+    this.#images = join(dir, 'images')
+  }
+
+  /** Removes what a killed node left half done. */
+  static async open(dir: string): Promise<FolderImageStore> {
+    const store = new FolderImageStore(dir)
+    await passableFolder(dir)
+    for (const folder of [store.#layers, store.#images]) {
+      await passableFolder(folder)
+      for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
+    }
+    for (const key of await readdir(store.#images)) {
+      const kept = await store.#read(key)
+      if (kept !== undefined) store.#note(key, kept)
+    }
+    await store.#removeUnused(await readdir(store.#layers))
+    return store
+  }
+
+  async find(key: string): Promise<ReadyImage | undefined> {
+    const kept = await this.#read(key)
+    return kept === undefined ? undefined : { ...kept, id: join(this.#images, key, 'root') }
+  }
+
+  async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
+    const layers = content.diffIds.map(id => id.slice('sha256:'.length))
+    this.#making.add(layers)
+    try {
+      await this.#make(image, content, layers, signal)
+      this.#making.delete(layers)
+    } catch (error) {
+      this.#making.delete(layers)
+      // images that are never whole would fill the disk with the layers that came
+      await this.#removeUnused(layers)
+      throw error
+    }
+  }
+
+  async #make(
+    image: Image,
+    { config, layer, from, sender }: ImageContent,
+    layers: readonly string[],
+    signal: AbortSignal
+  ): Promise<void> {
+    const given = [...this.#listed.values()].filter(kept => kept.from === sender)
+    let names = 0
+    for (const [i, id] of layers.entries()) {
+      const part = image.layers[i]
+      if (part === undefined)
+        throw new NightshiftError('NS_E_IMAGE', 'the image has fewer layers than its config names')
+      const dir = join(this.#layers, id)
+      if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, from, signal)
+      // it may be here for others: who can send it has it, and who only knows its hash has no right to it
+      else if (!given.some(kept => kept.layers.has(id))) for await (const _ of layer(part, i)) signal.throwIfAborted()
+      checkNames(names)
+    }
+    await this.#inTurn(from, signal, async () => await this.#build(image, sender, config, layers, signal))
+  }
+
+  /**
+   * The names of an image can take half a gigabyte of memory, and a coordinator can send any number of images at once:
+   * so they are unpacked and built one after the other. Nothing in a turn waits for a peer. One that is recalled
+   * leaves the line at once, or any number would wait there with their configs in memory.
+   */
+  async #inTurn<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    const endTurn = await this.#turns.take(from, signal)
+    try {
+      signal.throwIfAborted()
+      return await work()
+    } finally {
+      endTurn?.()
+    }
+  }
+
+  async #build(
+    image: Image,
+    from: string,
+    config: Uint8Array,
+    layers: readonly string[],
+    signal: AbortSignal
+  ): Promise<void> {
+    const { env, volumes } = settingsOf(config)
+    // its record has these
+    let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
+    const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
+    try {
+      await removeTree(building)
+      await passableFolder(building)
+      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, signal)
+      for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
+        const file = join(building, 'root', path)
+        // the image's own one may be a link, and its content is shared with other images
+        await removeTree(file)
+        await writeFile(file, text, { flag: 'wx' })
+        // the umask of a node would close it to the container's user
+        await chmod(file, 0o644)
+      }
+      const kept: Kept = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
+      await writeFile(join(building, RECORD), JSON.stringify(kept))
+      const place = join(this.#images, image.config.sha256)
+      // another coordinator may have given it meanwhile
+      if (existsSync(place)) await removeTree(building)
+      else {
+        renameSync(building, place)
+        this.#note(image.config.sha256, kept)
+      }
+    } catch (error) {
+      await removeTree(building)
+      throw error
+    }
+  }
+
+  /** @returns what the files of the image take on the disk, bytes */
+  async #writeRoot(
+    root: string,
+    layers: readonly string[],
+    volumes: readonly string[],
+    signal: AbortSignal
+  ): Promise<number> {
+    return await withNameMemory(signal, async (keep, until) => {
+      const tree = new ImageTree(keep)
+      let bytes = 0
+      for (const id of layers) {
+        const dir = join(this.#layers, id)
+        const unpacked = await readLayer(dir, keep)
+        if (unpacked === undefined) throw new NightshiftError('NS_E_IMAGE', 'a layer of the image was removed')
+        await tree.apply(unpacked, dir, until)
+        bytes += unpacked.bytes
+      }
+      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.place(path)
+      // images can share all their layers, and have these again each
+      return bytes + (await tree.build(root, until))
+    })
+  }
+
+  /** A root with nothing but the folders that every container needs. */
+  async emptyRoot(): Promise<string> {
+    const path = join(this.#images, 'empty')
+    await removeTree(path)
+    const tree = new ImageTree()
+    for (const point of MOUNT_POINTS) tree.place(point)
+    await tree.build(path)
+    return path
+  }
+
+  list(): Promise<readonly KeptImage[]> {
+    return Promise.resolve([...this.#listed.values()].map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs })))
+  }
+
+  #note(key: string, { from, layers, bytes, madeAtMs }: Kept): void {
+    this.#listed.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
+  }
+
+  /** A layer goes with the last image that has it. */
+  async remove(key: string): Promise<boolean> {
+    const [place, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
+    // at once: a container that starts meanwhile would run with half of its files
+    if (existsSync(place)) renameSync(place, gone)
+    const layers = this.#listed.get(key)?.layers ?? []
+    this.#listed.delete(key)
+    await removeTree(gone)
+    await this.#removeUnused(layers)
+    return true
+  }
+
+  async #removeUnused(layers: Iterable<string>): Promise<void> {
+    for (const id of layers) {
+      const dir = join(this.#layers, id)
+      if (!existsSync(dir) || [...this.#listed.values()].some(kept => kept.layers.has(id))) continue
+      if (![...this.#making].some(others => others.includes(id))) await removeTree(dir)
+    }
+  }
+
+  /**
+   * A layer is unpacked only after all of it has been checked, and once for all images that come with it.
+   * @returns how many names were unpacked
+   */
+  async #unpack(data: AsyncIterable<Uint8Array>, dir: string, from: string, signal: AbortSignal): Promise<number> {
+    const packed = join(this.#layers, `${randomUUID()}.packed`)
+    try {
+      await pipeline(Readable.from(data), createWriteStream(packed, { mode: 0o600 }), { signal })
+      return await this.#inTurn(from, signal, async () => {
+        while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
+        if (hasLayer(dir)) return 0
+        const unpacked = unpackLayer(packed, dir, signal)
+        const ended = unpacked.catch(() => undefined).finally(() => this.#unpacking.delete(dir))
+        this.#unpacking.set(dir, ended)
+        return (await unpacked).entries.length
+      })
+    } finally {
+      await removeFile(packed)
+    }
+  }
+
+  async #read(key: string): Promise<Kept | undefined> {
+    try {
+      return JSON.parse(await readFile(join(this.#images, key, RECORD), 'utf8')) as Kept
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+      throw error
+    }
+  }
+}

@@ -1,0 +1,398 @@
+import { createHash } from 'node:crypto'
+import { tooLarge, verifiedLayer } from '../images/layers.ts'
+import { MAX_DOCUMENT_BYTES, parseConfig } from '../images/manifests.ts'
+import { type KeepName, withNameMemory } from '../images/name-memory.ts'
+import { formatReference, type ImageReference, parseReference } from '../images/references.ts'
+import { readAll, RegistryClient } from '../images/registry.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
+import { type ImageRules, nameRefusal, type OwnerRules } from '../../model/owner-rules.ts'
+import type { TaskIo } from '../../model/task.ts'
+import { GivenContent } from '../../storage/given-content.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { DocumentRates } from '../../util/document-rates.ts'
+import { isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
+import { SharedLoad } from '../../util/shared-load.ts'
+import { diskFull, type Failure, TaskFailure } from '../failures.ts'
+import { Turns } from '../../util/waiting-line.ts'
+import { engineIsGone } from './engine.ts'
+import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
+
+const MOST_CONFIRMED = 1000
+/** Images that are kept, however small: the settings of each are in memory, and all are looked at when one comes. */
+const MOST_KEPT = 256
+
+/** Images that take too much room stay for this long after a task, as the next of its job may come, milliseconds. */
+const UNUSED_MS = 60_000
+
+/** Time between two looks at the disk while an image is unpacked, milliseconds. */
+const DISK_MS = 50
+
+type PartSource = NonNullable<TaskIo['imagePart']>
+type Origin = Pick<ImageContent, 'from' | 'sender'>
+
+interface ImageOptions {
+  readonly store: ImageStore
+  readonly rules: ImageRules
+  /** names that the owner allows and denies; default: all are allowed */
+  readonly names: (() => OwnerRules['images'] | undefined) | undefined
+  /** on the disk that takes them */
+  readonly dir: string
+  readonly log: (message: string) => void
+}
+
+/**
+ * The images that came with tasks. Each is fetched once and checked. The least recently used ones go when they take too
+ * much room.
+ */
+export class TaskImages {
+  readonly #store: ImageStore
+  readonly #rules: ImageRules
+  readonly #names: ImageOptions['names']
+  readonly #dir: string
+  readonly #log: (message: string) => void
+  readonly #loading = new Map<string, SharedLoad<ReadyImage>>()
+  readonly #ready = new Map<string, ReadyImage>()
+  readonly #users = new Map<string, number>()
+  /** names with the ids that their registries have confirmed */
+  readonly #confirmed = new BoundedMap<string, true>(MOST_CONFIRMED)
+  readonly #given = new GivenContent()
+  /** when a task last had an image since the start, milliseconds */
+  readonly #lastUsed = new Map<string, number>()
+  /** by sender, see `#inTurn` */
+  readonly #turns = new Turns()
+  readonly #rates = new DocumentRates()
+  #bytes = 0
+  /** whether more had to stay than is allowed */
+  #isOver = false
+  #timer: NodeJS.Timeout | undefined
+
+  private constructor({ store, rules, names, dir, log }: ImageOptions) {
+    this.#store = store
+    this.#rules = rules
+    this.#names = names
+    this.#dir = dir
+    this.#log = log
+  }
+
+  static async open(options: ImageOptions): Promise<TaskImages> {
+    const images = new TaskImages(options)
+    await images.#evict()
+    // the next image would make room, but a worker whose disk space is used up takes no task that brings one
+    images.#timer = setInterval(() => {
+      if (images.#isOver)
+        images.#evict(Date.now() - UNUSED_MS).catch((error: unknown) => images.#log(errorMessage(error)))
+    }, UNUSED_MS).unref()
+    return images
+  }
+
+  close(): void {
+    clearInterval(this.#timer)
+  }
+
+  /** Room that these images took when they were last counted. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  /**
+   * Returns the image, and fetches it when it is missing. It stays until the caller calls `release`.
+   * @param from whom the work for it is charged to
+   * @param sender whose transfers and images the task shares: many coordinators can be at one host
+   * @throws TaskFailure with IMAGE_REFUSED or IMAGE_UNAVAILABLE
+   */
+  async acquire(
+    image: Image,
+    source: PartSource | undefined,
+    signal: AbortSignal,
+    from = '',
+    sender = from
+  ): Promise<ReadyImage> {
+    const refusal = sizeRefusal(image, this.#rules) ?? (await this.#nameRefusal(image, signal))
+    if (refusal !== undefined) throw new TaskFailure(refusal)
+    const key = image.config.sha256
+    this.#users.set(key, (this.#users.get(key) ?? 0) + 1)
+    try {
+      const here = this.#ready.get(key) ?? (await this.#store.find(key))
+      // it may be here for others: who can send its config has it, and who only knows its hash has no right to it
+      if (here !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
+        wholePart(image.config, await readAll(await source(image.config, signal)))
+      const found = here ?? (await this.#shared(image, source, signal, { from, sender }))
+      this.#given.add(sender, key)
+      this.#ready.set(key, found)
+      this.#lastUsed.set(key, Date.now())
+      return found
+    } catch (error) {
+      this.release(image)
+      if (error instanceof TaskFailure || signal.aborted || engineIsGone(error)) throw error
+      const refusedHere = error instanceof NightshiftError && error.code === 'NS_E_TOO_LARGE'
+      const why = refusedHere
+        ? `unpacks to more than the ${Math.round(this.#rules.maxBytes / 1024 / 1024)} MiB this machine allows`
+        : `could not be fetched: ${errorMessage(error)}`
+      throw new TaskFailure({
+        failureClass: 'transport',
+        code: refusedHere ? 'IMAGE_REFUSED' : 'IMAGE_UNAVAILABLE',
+        message: `the image ${image.reference} ${why}`
+      })
+    }
+  }
+
+  /** With a list of allowed images a name counts only when its registry says that it belongs to this image. */
+  async #nameRefusal(image: Image, signal: AbortSignal): Promise<Failure | undefined> {
+    const key = image.config.sha256
+    const { registries } = this.#rules
+    const names = this.#names?.()
+    if (names === undefined) return undefined
+    const named = nameRefusal(image.reference, names, `sha256:${key}`)
+    if (named !== undefined) return refused(named)
+    if (names.allow.length === 0 || names.allow.includes(`sha256:${key}`)) return undefined
+    const reference = asAllowed(parseReference(image.reference), names, `sha256:${key}`)
+    const name = `${formatReference(reference)} ${key}`
+    if (this.#confirmed.has(name)) return undefined
+    const remedy = `its owner can allow it by its id, sha256:${key}, in the setting images.allow`
+    if (!registries.includes(reference.registry))
+      return refused(
+        `this machine does not ask ${reference.registry} whether ${image.reference} is this image; ${remedy}`
+      )
+    try {
+      const { config } = await new RegistryClient(reference.registry).imageManifest(
+        reference,
+        image.architecture,
+        signal
+      )
+      if (config.digest !== `sha256:${key}`)
+        return refused(`${reference.registry} has another image under the name ${image.reference}; ${remedy}`)
+    } catch (error) {
+      signal.throwIfAborted()
+      return refused(
+        `${reference.registry} does not confirm the image ${image.reference}: ${errorMessage(error)}; ${remedy}`
+      )
+    }
+    this.#confirmed.set(name, true)
+    return undefined
+  }
+
+  release(image: Image): void {
+    const key = image.config.sha256
+    const users = (this.#users.get(key) ?? 1) - 1
+    if (this.#ready.has(key)) this.#lastUsed.set(key, Date.now())
+    if (users > 0) this.#users.set(key, users)
+    else this.#users.delete(key)
+  }
+
+  /** For an image that somebody removed from the engine. */
+  forget(image: Image): void {
+    this.#ready.delete(image.config.sha256)
+  }
+
+  /**
+   * All tasks of a coordinator that wait for an image share one transfer. It is cancelled when no task waits any more.
+   * They do not wait for another coordinator, which may never send it, or not say truly what its layers are. Nor for
+   * the same config with other layers, which the registry of a member can name.
+   */
+  async #shared(image: Image, source: PartSource | undefined, signal: AbortSignal, by: Origin): Promise<ReadyImage> {
+    const key = `${by.sender} ${[image.config, ...image.layers].map(({ sha256 }) => sha256).join()}`
+    const known = this.#loading.get(key)
+    if (known?.abandoned === false) return await known.wait(signal)
+    const load = new SharedLoad(async until => {
+      // what was cancelled may still write to the same place
+      await known?.ended
+      return await withNameMemory(until, async (keep, stop) => await this.#load(image, source, stop, by, keep), by.from)
+    })
+    this.#loading.set(key, load)
+    void load.ended.then(() => {
+      if (this.#loading.get(key) === load) this.#loading.delete(key)
+    })
+    return await load.wait(signal)
+  }
+
+  async #load(
+    image: Image,
+    source: PartSource | undefined,
+    signal: AbortSignal,
+    { from, sender }: Origin,
+    keep: KeepName
+  ): Promise<ReadyImage> {
+    await this.#rates.admit(from, Math.min(image.config.size, MAX_DOCUMENT_BYTES), signal)
+    const started = Date.now()
+    this.#log(`Fetching the image ${image.reference} (${Math.ceil(imageBytes(image) / 1024 / 1024)} MiB)`)
+    const fetch = this.#fetcher(image, source)
+    const bytes = await readAll(await fetch(image.config, signal))
+    keep(bytes.byteLength)
+    const config = parseConfig(wholePart(image.config, bytes), image.reference)
+    const diffIds = config.rootfs.diff_ids
+    if (diffIds.length !== image.layers.length)
+      throw new NightshiftError(
+        'NS_E_IMAGE',
+        `the image has ${image.layers.length} layers, its config names ${diffIds.length}`
+      )
+    const allowance = { bytes: this.#rules.maxBytes, signal }
+    const progress = new Progress(imageBytes(image), percent =>
+      this.#log(`${percent} % of the image ${image.reference} are here`)
+    )
+    const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
+    const { copiesLayers = false } = this.#store
+    let copied = 0
+    const inTurn = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> => this.#inTurn(from, data, signal)
+    const layer: ImageContent['layer'] = async function* (part, index, watch) {
+      const data = inTurn(progress.count(await fetch(part, signal)))
+      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance, watch)
+      if (!copiesLayers) return
+      // the next layer begins with all that came so far, however small it is
+      const copy = unpackedBytes() - copied
+      copied += copy
+      allowance.bytes -= copy
+      if (allowance.bytes < 0) throw tooLarge()
+    }
+    const content = { from, sender, config: bytes, diffIds, layer, unpackedBytes, keep }
+    await this.#whileRoom(signal, async signal => await this.#store.load(image, content, signal))
+    const found = await this.#store.find(image.config.sha256)
+    if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it was loaded, and is not there')
+    this.#log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
+    this.#lastUsed.set(image.config.sha256, Date.now())
+    await this.#evict()
+    return found
+  }
+
+  /**
+   * Gives out one layer of a sender at a time: the check of each takes memory and a core, and it can send many at once.
+   * What a coordinator sends is here by then, so nothing in a turn waits for a peer.
+   */
+  async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const endTurn = await this.#turns.take(from, signal)
+    try {
+      // also without a turn: content is let go only once its reading has begun
+      for await (const bytes of data) {
+        signal.throwIfAborted()
+        yield bytes
+      }
+    } finally {
+      endTurn?.()
+    }
+  }
+
+  /** Ends `load` before an image, which may be small until it is unpacked, takes the last space of the disk. */
+  async #whileRoom(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    const full = new AbortController()
+    const timer = setInterval(() => {
+      isDiskLow(this.#dir).then(
+        isLow => {
+          if (isLow) full.abort(new TaskFailure(diskFull(mib(RESERVE_BYTES))))
+        },
+        (error: unknown) => full.abort(error)
+      )
+    }, DISK_MS)
+    try {
+      await load(AbortSignal.any([signal, full.signal]))
+    } catch (error) {
+      full.signal.throwIfAborted()
+      throw error
+    } finally {
+      clearInterval(timer)
+    }
+  }
+
+  /** Fetches pieces from the image's registry when this machine may, otherwise from the task's coordinator. */
+  #fetcher(image: Image, source: PartSource | undefined): PartSource {
+    const reference = parseReference(image.reference)
+    const registry =
+      image.registry === true && this.#rules.registries.includes(reference.registry)
+        ? new RegistryClient(reference.registry)
+        : undefined
+    let reachable = registry !== undefined
+    return async (part, signal) => {
+      if (registry !== undefined && reachable) {
+        try {
+          return await registry.blob(reference, `sha256:${part.sha256}`, signal)
+        } catch (error) {
+          signal.throwIfAborted()
+          reachable = false
+          this.#log(`${errorMessage(error)}; asking the task's coordinator instead`)
+        }
+      }
+      if (source === undefined) throw new NightshiftError('NS_E_IMAGE', 'no source offers it')
+      return await source(part, signal)
+    }
+  }
+
+  /** Removes the least recently used images until the rest fits. The engine keeps an image that a container uses. */
+  async #evict(usedBeforeMs = Infinity): Promise<void> {
+    const all = (await this.#store.list()).map(image => ({
+      ...image,
+      used: this.#lastUsed.get(image.key) ?? image.madeAtMs
+    }))
+    let total = all.reduce((sum, { bytes }) => sum + bytes, 0)
+    let count = all.length
+    for (const { key, bytes, used } of all.sort((a, b) => a.used - b.used)) {
+      if (total <= this.#rules.quotaBytes && count <= MOST_KEPT) break
+      if (this.#users.has(key) || used > usedBeforeMs) continue
+      // a task that comes now must not get what is being removed
+      this.#ready.delete(key)
+      if (!(await this.#store.remove(key))) continue
+      this.#log(
+        `Removed the image ${key}: ` +
+          `${count} images take ${mib(total)} MiB, ${MOST_KEPT} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
+      )
+      total -= bytes
+      count--
+      this.#lastUsed.delete(key)
+    }
+    this.#bytes = total
+    this.#isOver = total > this.#rules.quotaBytes || count > MOST_KEPT
+  }
+}
+
+/** What the registry is asked for: it would go by a digest alone, also where the owner allows only the tag. */
+function asAllowed({ tag, digest, ...name }: ImageReference, names: OwnerRules['images'], id: string): ImageReference {
+  if (digest === undefined) return { ...name, tag: tag ?? 'latest' }
+  const isPinned = names.allow.some(pattern => pattern.endsWith(`@${digest}`))
+  const hasAnyTag = nameRefusal(formatReference({ ...name, tag: '*', digest }), names, id) === undefined
+  return tag === undefined || isPinned || hasAnyTag ? { ...name, digest } : { ...name, tag }
+}
+
+function wholePart(part: ImagePart, bytes: Uint8Array): Uint8Array {
+  if (bytes.byteLength === part.size && createHash('sha256').update(bytes).digest('hex') === part.sha256) return bytes
+  throw new NightshiftError('NS_E_IMAGE', "the image's config does not match its digest")
+}
+
+class Progress {
+  readonly #total: number
+  readonly #tell: (percent: number) => void
+  #seen = 0
+  #told = Date.now()
+
+  constructor(total: number, tell: (percent: number) => void) {
+    this.#total = total
+    this.#tell = tell
+  }
+
+  async *count(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const bytes of data) {
+      this.#seen += bytes.byteLength
+      if (Date.now() - this.#told >= 5000) {
+        this.#told = Date.now()
+        this.#tell(Math.min(99, Math.floor((100 * this.#seen) / this.#total)))
+      }
+      yield bytes
+    }
+  }
+}
+
+/** Why an image is too large for this machine; undefined when it is not. */
+function sizeRefusal(image: Image, rules: ImageRules): Failure | undefined {
+  const bytes = imageBytes(image)
+  if (bytes > rules.maxBytes)
+    return refused(
+      `the image ${image.reference} has ${mib(bytes)} MiB packed, ` +
+        `this machine allows ${mib(rules.maxBytes)} MiB unpacked`
+    )
+  return undefined
+}
+
+function refused(message: string): Failure {
+  return { failureClass: 'transport', code: 'IMAGE_REFUSED', message }
+}
+
+function mib(bytes: number): number {
+  return Math.round(bytes / 1024 / 1024)
+}

@@ -1,0 +1,141 @@
+import { LIMITS } from '../model/limits.ts'
+import type { FailedOutcome, FailureClass, FailureCode, Limits } from '../model/task.ts'
+import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
+import type { Full } from './result-area.ts'
+
+/** Why a task failed, before usage and logs are known. */
+export interface Failure {
+  readonly failureClass: FailureClass
+  readonly code: FailureCode
+  readonly message: string
+  readonly exitCode?: number
+}
+
+export function timeoutFailure(limits: Limits): Failure {
+  return appFailure('TIMEOUT', `ran longer than ${seconds(limits.wallMs)}`)
+}
+
+export function memoryFailure(limits: Limits, detail = ''): Failure {
+  return appFailure(
+    'MEMORY_EXCEEDED',
+    `used more than ${limits.memoryMiB} MiB of memory${detail === '' ? '' : `: ${detail}`}`
+  )
+}
+
+export function outputBytesFailure(limits: Limits): Failure {
+  return appFailure('OUTPUT_EXCEEDED', `wrote more than ${size(limits.outputBytes)} of results`)
+}
+
+export function outputFilesFailure(limits: Limits): Failure {
+  return appFailure('OUTPUT_EXCEEDED', `wrote more than ${limits.outputFiles} result files`)
+}
+
+/**
+ * For results whose names would fill the node's memory, as no coordinator takes them either; undefined for others.
+ * @param chars in all paths together
+ */
+export function outputNamesFailure(chars: number, { outputFiles }: Limits): Failure | undefined {
+  // engines write more files than apps may
+  const most = LIMITS.resultPathChars * Math.max(1, outputFiles / LIMITS.resultFiles)
+  return chars > most ? outputInvalidFailure(`has more than ${most} characters in the paths of its results`) : undefined
+}
+
+export function outputInvalidFailure(message: string): Failure {
+  return appFailure('OUTPUT_INVALID', message)
+}
+
+export function cancelledFailure(): Failure {
+  return { failureClass: 'transport', code: 'CANCELLED', message: 'cancelled before it ended' }
+}
+
+export function inputFailure(message: string): Failure {
+  return {
+    failureClass: 'node',
+    code: 'INPUT_UNAVAILABLE',
+    message: `an input could not be read on this node: ${message}`
+  }
+}
+
+export function sandboxFailure(message: string): Failure {
+  return {
+    failureClass: 'node',
+    code: 'SANDBOX_UNAVAILABLE',
+    message: `no sandbox could be started on this node: ${message}`
+  }
+}
+
+export function collectorFailure(message: string): Failure {
+  return {
+    failureClass: 'node',
+    code: 'SANDBOX_UNAVAILABLE',
+    message: `the results could not be stored on this node: ${message}`
+  }
+}
+
+/** A failure that the app would have on any machine. */
+export function appFailure(code: FailureCode, message: string, exitCode?: number): Failure {
+  return { failureClass: 'app', code, message, ...(exitCode === undefined ? {} : { exitCode }) }
+}
+
+/** Ends a task early, with the failure to report. */
+export class TaskFailure extends Error {
+  readonly failure: Failure
+
+  constructor(failure: Failure) {
+    super(failure.message)
+    this.failure = failure
+  }
+}
+
+export function entrypointMissing(entrypoint: string, image: string, why: string): Failure {
+  return appFailure('ENTRYPOINT_INVALID', `${entrypoint} could not be started in ${image}: ${why.slice(0, 300)}`)
+}
+
+/** The outcome of a task that did not run. */
+export function withoutRun(failure: Failure): FailedOutcome {
+  return {
+    ok: false,
+    ...failure,
+    usage: { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0 },
+    logs: { stdout: '', stderr: '', truncated: false }
+  }
+}
+
+export function areaFull(what: Full, limits: Limits): Failure {
+  if (what === 'disk') return diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2))
+  if (what === 'cache' || what === 'cache-evicted') {
+    const message =
+      `USER_CACHE_DIR was emptied: caches may take ${size(limits.cacheBytes ?? 0)} on this machine, and must be ` +
+      'readable. A worker gives them a quarter of its disk limit: "nightshift config set diskGib N"'
+    return what === 'cache'
+      ? appFailure('OUTPUT_EXCEEDED', message)
+      : { failureClass: 'transport', code: 'DISK_FULL', message }
+  }
+  if (what === 'hidden')
+    return outputInvalidFailure('wrote into folders that are closed, or deeper than any path can tell')
+  return what === 'bytes' ? outputBytesFailure(limits) : outputFilesFailure(limits)
+}
+
+export function diskFull(freeMiB: number): Failure {
+  return {
+    failureClass: 'node',
+    code: 'DISK_FULL',
+    message: `the disk of this machine is full: no more than ${freeMiB} MiB are left`
+  }
+}
+
+const LINE_CHARS = 300
+
+export function lastLine(text: string): string {
+  return text.trimEnd().split('\n').at(-1)?.trim().slice(0, LINE_CHARS) ?? ''
+}
+
+function seconds(ms: number): string {
+  return ms < 1000 ? `${ms} ms` : `${Number((ms / 1000).toFixed(1))} s`
+}
+
+function size(bytes: number): string {
+  if (bytes < 1024) return `${bytes} bytes`
+  const kib = bytes / 1024
+  return kib < 1024 ? `${Number(kib.toFixed(1))} KiB` : `${Number((kib / 1024).toFixed(1))} MiB`
+}

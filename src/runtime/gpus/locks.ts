@@ -1,0 +1,61 @@
+import { randomUUID } from 'node:crypto'
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { HOST_TAG } from '../../fs/work-folder.ts'
+import { isAlive, processMark } from '../processes.ts'
+
+/**
+ * Claims that the nodes of one user on one machine can see, as empty files. A claim is a lock if no other node has the
+ * same one after it was made. It ends with its process. Without a writable directory each node sees only itself.
+ */
+export class GpuLocks {
+  readonly #directory: string
+  readonly #owner = `${processMark() ?? `${process.pid}-0`}.${randomUUID()}`
+
+  constructor(root: string) {
+    this.#directory = join(root, HOST_TAG)
+  }
+
+  /** Takes all or none. Two nodes that try at the same moment may both fail. */
+  tryLock(names: readonly string[]): boolean {
+    for (const name of names) this.claim(name)
+    const taken = this.claimedByOthers()
+    if (!names.some(name => taken.has(name))) return true
+    for (const name of names) this.release(name)
+    return false
+  }
+
+  claim(name: string): void {
+    bestEffort(() => {
+      mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
+      writeFileSync(this.#pathOf(name), '')
+    })
+  }
+
+  release(name: string): void {
+    bestEffort(() => rmSync(this.#pathOf(name)))
+  }
+
+  claimedByOthers(): ReadonlySet<string> {
+    const names = new Set<string>()
+    for (const file of bestEffort(() => readdirSync(this.#directory)) ?? []) {
+      if (file.startsWith(this.#owner)) continue
+      const [mark = '', , name = ''] = file.split('.')
+      if (isAlive(mark)) names.add(name)
+      else bestEffort(() => rmSync(join(this.#directory, file)))
+    }
+    return names
+  }
+
+  #pathOf(name: string): string {
+    return join(this.#directory, `${this.#owner}.${name}`)
+  }
+}
+
+function bestEffort<T>(step: () => T): T | undefined {
+  try {
+    return step()
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,165 @@
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { readMounts } from '../../fs/mounts.ts'
+
+/** What cgroups allow this process. Without a limit a value is Infinity. */
+export interface CgroupLimits {
+  /** cores by quota, which may be a fraction */
+  readonly quotaCores: number
+  /** logical cores on which it may run */
+  readonly cpus: number
+  readonly memoryBytes: number
+}
+
+/**
+ * Reads the limits of this process's cgroup and of all above it, in both versions of cgroups. The lowest limit counts.
+ * The kernel says what is mounted where, so this works inside containers, too.
+ *
+ * @param root the folder that has /proc and /sys
+ */
+export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
+  const mounts = await cgroupMounts(join(root, 'proc/self/mountinfo'))
+  const own = parseOwn((await textOf(join(root, 'proc/self/cgroup'))) ?? '')
+  const least = async (controller: string, v1: Rule, v2: Rule): Promise<number> => {
+    const found = mounts
+      .filter(mount => mount.v2 || mount.controllers.includes(controller))
+      .flatMap(mount => {
+        const path = own.get(mount.v2 ? '' : controller)
+        return path === undefined
+          ? []
+          : foldersOf(mount, path).map(async folder => await (mount.v2 ? v2 : v1)(join(root, folder)))
+      })
+    return Math.min(Infinity, ...(await Promise.all(found)))
+  }
+  const [quotaCores, cpus, memoryBytes] = await Promise.all([
+    least('cpu', quotaV1, quotaV2),
+    least('cpuset', cpusIn('cpuset.effective_cpus', 'cpuset.cpus'), cpusIn('cpuset.cpus.effective', 'cpuset.cpus')),
+    // Above "high" the kernel slows a process down until it frees memory, so a worker cannot lend that memory.
+    least('memory', smallest('memory.limit_in_bytes'), smallest('memory.max', 'memory.high'))
+  ])
+  return { quotaCores, cpus, memoryBytes }
+}
+
+/** A control group that this process is in, or one above it. */
+export interface CgroupFolder {
+  readonly folder: string
+  readonly isV2: boolean
+  /** 0: its own */
+  readonly depth: number
+  /** those of the tree; in version 2 those that groups below this one may have */
+  readonly controllers: readonly string[]
+}
+
+/** This process's control groups, and those above them as far as they are visible. */
+export async function ownCgroups(): Promise<readonly CgroupFolder[]> {
+  const mounts = await cgroupMounts()
+  const own = parseOwn((await textOf('/proc/self/cgroup')) ?? '')
+  const found = mounts.flatMap(mount => {
+    const path = own.get(mount.v2 ? '' : (mount.controllers.find(name => own.has(name)) ?? '-'))
+    const folders = path === undefined ? [] : [...foldersOf(mount, path)].reverse()
+    return folders.map(async (folder, depth) => ({
+      folder,
+      depth,
+      isV2: mount.v2,
+      controllers: mount.v2
+        ? ((await textOf(join(folder, 'cgroup.subtree_control'))) ?? '').split(' ')
+        : mount.controllers
+    }))
+  })
+  return await Promise.all(found)
+}
+
+interface CgroupMount {
+  readonly v2: boolean
+  /** the cgroup that is mounted there */
+  readonly root: string
+  /** the mount point */
+  readonly at: string
+  readonly controllers: readonly string[]
+}
+
+type Rule = (folder: string) => Promise<number>
+
+const quotaV2: Rule = async folder => {
+  const [quota, period] = ((await textOf(join(folder, 'cpu.max'))) ?? '').split(/\s+/).map(Number)
+  return share(quota, period)
+}
+
+const quotaV1: Rule = async folder =>
+  share(Number(await textOf(join(folder, 'cpu.cfs_quota_us'))), Number(await textOf(join(folder, 'cpu.cfs_period_us'))))
+
+function share(quota: number | undefined, period: number | undefined): number {
+  return quota !== undefined && period !== undefined && quota > 0 && period > 0 ? quota / period : Infinity
+}
+
+function smallest(...names: readonly string[]): Rule {
+  return async folder =>
+    Math.min(
+      ...(await Promise.all(
+        names.map(async name => {
+          const bytes = Number((await textOf(join(folder, name))) ?? NaN)
+          return bytes > 0 ? bytes : Infinity
+        })
+      ))
+    )
+}
+
+/** The number of CPUs in the first of these files that has one. */
+function cpusIn(...names: readonly string[]): Rule {
+  return async folder => {
+    for (const name of names) {
+      const count = countCpus((await textOf(join(folder, name))) ?? '')
+      if (count > 0) return count
+    }
+    return Infinity
+  }
+}
+
+/** The number of CPUs in a list like `0-3,8`; 0 for other text. */
+function countCpus(list: string): number {
+  let count = 0
+  for (const part of list.split(',')) {
+    const range = /^(\d+)(?:-(\d+))?$/.exec(part)
+    if (range === null) return 0
+    count += Number(range[2] ?? range[1]) - Number(range[1]) + 1
+  }
+  return count
+}
+
+async function cgroupMounts(file?: string): Promise<readonly CgroupMount[]> {
+  return (await readMounts(file))
+    .filter(({ type }) => type === 'cgroup' || type === 'cgroup2')
+    .map(({ type, root, at, options }) => ({ v2: type === 'cgroup2', root, at, controllers: options }))
+}
+
+/** The process's cgroups by controller. That of version 2 has an empty name. */
+function parseOwn(text: string): ReadonlyMap<string, string> {
+  return new Map(
+    text
+      .split('\n')
+      .filter(line => line !== '')
+      .flatMap(line => {
+        const [, controllers = '', path = ''] = /^\d+:([^:]*):(.*)$/.exec(line) ?? []
+        return controllers.split(',').map(name => [name, path] as const)
+      })
+  )
+}
+
+/**
+ * The folders of the process's cgroup and of those above it. When they are not visible from here, only the mount point.
+ */
+function foldersOf({ root, at }: CgroupMount, path: string): readonly string[] {
+  const above = root === '/' ? '' : root
+  const below = path === root || !path.startsWith(`${above}/`) || path.includes('..') ? '' : path.slice(above.length)
+  const parts = below.split('/').filter(part => part !== '')
+  return Array.from({ length: parts.length + 1 }, (_, i) => join(at, ...parts.slice(0, i)))
+}
+
+async function textOf(path: string): Promise<string | undefined> {
+  try {
+    return (await readFile(path, 'utf8')).trim()
+  } catch {
+    // The file is missing without a cgroup or a controller. There is no limit then.
+    return undefined
+  }
+}

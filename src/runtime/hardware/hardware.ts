@@ -1,0 +1,116 @@
+import os from 'node:os'
+import { cpu } from 'systeminformation/lib/cpu.js'
+import type { Hardware } from '../../model/machine.ts'
+import { freeBytes } from '../../fs/disk-reserve.ts'
+import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
+import { probeGpus } from './gpus/probe.ts'
+
+const MIB = 1024 * 1024
+
+/** Longest wait for a probe, milliseconds. After that a value from Node takes its place. */
+const PROBE_MS = 5_000
+
+const NO_LIMITS: CgroupLimits = { quotaCores: Infinity, cpus: Infinity, memoryBytes: Infinity }
+
+/** Values from before that need not be read again. */
+type Known = Partial<Pick<Hardware, 'cpuModel' | 'gpus'>>
+
+/**
+ * Reads what this machine has, within the limits of the container it may run in. Never fails.
+ *
+ * @param path a folder on the disk whose free space counts
+ * @param timeoutMs longest wait for each probe
+ */
+export async function readHardware(path = '.', timeoutMs = PROBE_MS, known: Known = {}): Promise<Hardware> {
+  const [cpuModel, gpus, limits, diskFreeMiB] = await Promise.all([
+    known.cpuModel ?? bounded(probeCpu(), fallbackCpu(), timeoutMs),
+    known.gpus ?? bounded(probeGpus(), [], timeoutMs),
+    bounded(cgroupLimits(), NO_LIMITS, timeoutMs),
+    bounded(probeDisk(path), 0, timeoutMs)
+  ])
+  const memoryBytes = Math.min(os.totalmem(), limits.memoryBytes)
+  return {
+    cores: coresWithin(limits, os.availableParallelism()),
+    cpuModel: cpuModel === '' ? fallbackCpu() : cpuModel,
+    arch: process.arch,
+    platform: process.platform,
+    memoryMiB: Math.floor(memoryBytes / MIB),
+    memoryAvailableMiB: Math.floor(Math.min(memoryBytes, os.freemem(), process.availableMemory()) / MIB),
+    diskFreeMiB,
+    gpus
+  }
+}
+
+/**
+ * Cores to two decimals.
+ * @param schedulable cores on which the scheduler lets this process run
+ */
+export function coresWithin({ quotaCores, cpus }: CgroupLimits, schedulable: number): number {
+  return Math.max(0.01, Math.floor(Math.min(quotaCores, cpus, schedulable) * 100) / 100)
+}
+
+let described: ReturnType<typeof cpu> | undefined
+
+/** Cached, because it spawns several programs. */
+const describeCpu = (): ReturnType<typeof cpu> => (described ??= cpu())
+
+async function probeCpu(): Promise<string> {
+  const { manufacturer, brand } = await describeCpu()
+  return `${manufacturer} ${brand}`.trim()
+}
+
+function fallbackCpu(): string {
+  return os.cpus()[0]?.model.trim() ?? 'unknown'
+}
+
+async function probeDisk(path: string): Promise<number> {
+  return Math.floor((await freeBytes(path)) / MIB)
+}
+
+async function bounded<T>(probe: Promise<T>, fallback: T, timeoutMs: number): Promise<T> {
+  let timer: NodeJS.Timeout | undefined
+  const late = new Promise<T>(resolve => {
+    timer = setTimeout(resolve, timeoutMs, fallback)
+  })
+  try {
+    return await Promise.race([probe.catch(() => fallback), late])
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/** CPU flags that each level of x86-64 adds to the one below, in Linux's spelling. */
+const X86_LEVELS: readonly (readonly string[])[] = [
+  ['cx16', 'lahf_lm', 'popcnt', 'sse4_1', 'sse4_2', 'ssse3'],
+  ['abm', 'avx', 'avx2', 'bmi1', 'bmi2', 'f16c', 'fma', 'movbe'],
+  ['avx512f', 'avx512bw', 'avx512cd', 'avx512dq', 'avx512vl']
+]
+
+/** Features of arm64 by which numeric libraries choose their code. */
+const ARM_FEATURES = ['asimd', 'asimddp', 'bf16', 'i8mm', 'sve', 'sve2', 'sme']
+
+/**
+ * The maker and level of the CPU, e.g. `AuthenticAMD v3`, by which numeric libraries choose their code. Where the
+ * system does not tell, the CPU's model, because machines of one model choose alike. Never fails.
+ */
+export async function readCpuLevel(arch: string, cpuModel: string): Promise<string> {
+  try {
+    const { vendor, flags } = await describeCpu()
+    return cpuLevel(arch, vendor, flags) ?? cpuModel
+  } catch {
+    // The model serves as well.
+    return cpuModel
+  }
+}
+
+/** Undefined when the flags, in the spelling of /proc/cpuinfo, do not tell. */
+export function cpuLevel(arch: string, vendor: string, flags: string): string | undefined {
+  const has = new Set(flags.toLowerCase().split(/\s+/))
+  if (arch === 'arm64') {
+    const features = ARM_FEATURES.filter(feature => has.has(feature))
+    return features.length === 0 ? undefined : `${vendor} ${features.join('+')}`.trim()
+  }
+  if (arch !== 'x64' || !has.has('sse2')) return undefined
+  const missing = X86_LEVELS.findIndex(level => !level.every(flag => has.has(flag)))
+  return `${vendor} v${missing === -1 ? X86_LEVELS.length + 1 : missing + 1}`.trim()
+}

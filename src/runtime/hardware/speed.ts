@@ -1,0 +1,53 @@
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import type { Hardware } from '../../model/machine.ts'
+import { builtProgram } from '../../util/program-files.ts'
+
+const run = promisify(execFile)
+/** A machine with score 1000, about a server core of 2021. */
+const REFERENCE = { hashMiBPerS: 600, floatStepsPerUs: 200 } as const
+/** Longest wait for the benchmark, milliseconds. It takes a third of a second on an idle machine. */
+const PATIENCE_MS = 20_000
+/** The benchmark before this one. Several nodes in one process would slow each other down. */
+let before: Promise<unknown> = Promise.resolve()
+/** Version of the benchmark. Scores of different versions do not compare. */
+const BENCHMARK = 1
+
+/**
+ * The speed of one core, by SHA-256 and floating-point steps. The reference machine has 1000. Coordinators use it only
+ * until they know how long chunks take here. Rejects when the benchmark fails, or `signal` aborts.
+ */
+export async function measureSpeed(signal: AbortSignal): Promise<number> {
+  const answer = before.then(
+    async () =>
+      await run(process.execPath, [builtProgram('hardware/speed-process.js')], {
+        signal,
+        timeout: PATIENCE_MS,
+        env: {},
+        killSignal: 'SIGKILL'
+      })
+  )
+  before = answer.catch(() => undefined)
+  const { stdout } = await answer
+  return scoreOf(JSON.parse(stdout) as typeof REFERENCE)
+}
+
+export function scoreOf({
+  hashMiBPerS,
+  floatStepsPerUs
+}: {
+  readonly hashMiBPerS: number
+  readonly floatStepsPerUs: number
+}): number {
+  const score = Math.round(
+    1000 * Math.sqrt(((hashMiBPerS / REFERENCE.hashMiBPerS) * floatStepsPerUs) / REFERENCE.floatStepsPerUs)
+  )
+  if (!Number.isSafeInteger(score) || score < 1)
+    throw new Error(`the benchmark gave ${hashMiBPerS} MiB/s and ${floatStepsPerUs} steps per µs`)
+  return score
+}
+
+/** A score is valid until this changes. */
+export function speedKey({ cpuModel, arch }: Pick<Hardware, 'cpuModel' | 'arch'>): string {
+  return `${BENCHMARK} ${arch} ${cpuModel} node ${process.versions.node}`
+}

@@ -1,0 +1,252 @@
+import { mkdir, readdir } from 'node:fs/promises'
+import { availableParallelism, hostname } from 'node:os'
+import { join } from 'node:path'
+import { errorMessage } from '../../model/errors.ts'
+import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
+import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import { cacheFolder, foldersByVariable } from '../../util/paths.ts'
+import { removeTree } from '../../fs/remove-tree.ts'
+import { lossOf } from '../../fs/same-owners.ts'
+import { HOST_TAG } from '../../fs/work-folder.ts'
+import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
+import { LogCapture } from '../log-capture.ts'
+import { isAlive, processMark } from '../processes.ts'
+import { type ResultArea, ResultAreas } from '../result-area.ts'
+import { diesWithParent, type RunnerIsolation, type SandboxedOptions } from '../sandbox/isolation.ts'
+import { inMemory, selfTest } from '../self-test.ts'
+import { RunningTasks } from '../running-tasks.ts'
+import { Slots } from '../../util/waiting-line.ts'
+import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
+import { APP_DIR, entryCommands } from '../task-layout.ts'
+import { ControlGroups } from '../programs/control-groups.ts'
+import { hostCommand, writeOwnSettings } from './host-sandbox.ts'
+import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
+import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
+import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
+import { type GpuDevice, GpuPool } from '../gpus/pool.ts'
+
+/** Processes and threads of one task. */
+const MAX_PROCESSES = 1024
+
+export interface HostExecutorOptions extends SandboxedOptions {
+  readonly isolation: RunnerIsolation
+  /** cores for all tasks; default: those of the machine */
+  readonly cores?: number
+  /** where the folders of tasks are made: best on the disk that has their input; default: the cache */
+  readonly scratchDir?: string
+  /** of the node, which no app may see */
+  readonly dataDir?: string
+  readonly gpus?: GpuPool
+}
+
+/**
+ * Runs `host` blocks: programs and interpreters of this machine, for apps of its owner. They see the system read-only
+ * and a folder of their own, and none of the owner's files.
+ */
+export async function createHostExecutor(options: HostExecutorOptions): Promise<Executor> {
+  const mark = processMark() ?? `${process.pid}-0`
+  const root = options.scratchDir ?? join(cacheFolder(), 'host')
+  const dir = join(root, `${mark}.${++opened}.${HOST_TAG}`)
+  await mkdir(root, { recursive: true, mode: 0o700 })
+  // first, as it ends the apps of a killed node, whose folders are removed next
+  const groups = await ControlGroups.open()
+  for (const name of await readdir(root)) {
+    const [owner = '', , machine] = name.split('.')
+    if (machine !== HOST_TAG || isAlive(owner)) continue
+    // others choose how much is in it, and must not keep the node from starting
+    await removeTree(join(root, name)).catch((error: unknown) =>
+      options.log?.(`what an earlier start left in ${root} could not be removed: ${errorMessage(error)}`)
+    )
+  }
+  for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
+  await writeOwnSettings(join(dir, 'settings'))
+  return new MachineExecutor(options, dir, groups)
+}
+
+/** executors of this process so far */
+let opened = 0
+
+/** Copies its input. */
+const SELF_TEST_PROGRAM = 'cat "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/copy"\n'
+
+const NO_NEEDS: HostTask = { programs: [], pythonModules: [], network: 'none' }
+
+class MachineExecutor implements Executor {
+  readonly platform = 'host'
+  readonly isolation: RunnerIsolation
+  readonly #options: HostExecutorOptions
+  readonly #dir: string
+  readonly #loss: () => string | undefined
+  readonly #groups: ControlGroups | undefined
+  readonly #slots: Slots
+  readonly #gpus: GpuPool
+  readonly #tasks = new RunningTasks()
+  readonly #programs = new MachinePrograms()
+  readonly #apps: AppFolders
+  readonly #results: ResultAreas
+  readonly #tmp: ResultAreas
+
+  constructor(options: HostExecutorOptions, dir: string, groups: ControlGroups | undefined) {
+    this.#options = options
+    this.isolation = options.isolation
+    this.#dir = dir
+    this.#loss = lossOf(dir)
+    this.#groups = groups
+    this.#gpus = options.gpus ?? new GpuPool()
+    this.#slots = new Slots(options.slots)
+    this.#apps = new AppFolders(join(dir, 'apps'))
+    const owner = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
+    this.#results = new ResultAreas(join(dir, 'results'), owner)
+    this.#tmp = new ResultAreas(join(dir, 'tmp'), owner)
+  }
+
+  async tools(): Promise<MachineTools> {
+    return await this.#programs.tools()
+  }
+
+  async selfTest(signal: AbortSignal): Promise<void> {
+    await selfTest(this, inMemory('copy.sh', Buffer.from(SELF_TEST_PROGRAM)), signal)
+  }
+
+  async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    return await this.#tasks.run(io, async io => {
+      if (!(await this.#slots.acquire(io.signal))) return withoutRun(cancelledFailure())
+      try {
+        return await this.#run(task, io)
+      } catch (error) {
+        return withoutRun(io.signal.aborted ? cancelledFailure() : sandboxFailure(errorMessage(error)))
+      } finally {
+        this.#slots.release()
+      }
+    })
+  }
+
+  async close(): Promise<void> {
+    await this.#tasks.close()
+    if (this.#loss() === undefined) await removeTree(this.#dir)
+  }
+
+  async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    const host = task.host ?? NO_NEEDS
+    const missing = await this.#missing(host)
+    if (missing !== undefined) return withoutRun(missing)
+    const start = await this.#startOf(task.entrypoint)
+    if ('failureClass' in start) return withoutRun(start)
+    const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
+    const programs = [start.program, ...others.filter(found => found !== undefined)]
+    const loss = this.#loss()
+    if (loss !== undefined) return withoutRun(sandboxFailure(loss))
+    const folders = await taskFolders(
+      task,
+      {
+        copies: this.isolation !== 'namespaces',
+        inputs: join(this.#dir, 'inputs'),
+        apps: this.#apps,
+        areas: this.#results
+      },
+      io.signal
+    )
+    try {
+      const tmp = await this.#tmp.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
+      try {
+        return await this.#gpus.withDevices(
+          host.gpus,
+          io.signal,
+          async gpus => await this.#runIn(folders, tmp, { task, io, host, gpus, programs, args: start.args })
+        )
+      } finally {
+        await this.#tmp.release(tmp)
+      }
+    } finally {
+      await folders.remove()
+    }
+  }
+
+  /**
+   * What the task names and this machine does not have. Asking takes a while, so it is done only where it names some.
+   */
+  async #missing(host: HostTask): Promise<Failure | undefined> {
+    if (host.programs.length + host.pythonModules.length === 0) return undefined
+    const why = missingTools(host, await this.#programs.tools(), hostname())
+    return why === undefined ? undefined : { failureClass: 'node', code: 'PROGRAM_MISSING', message: why.text }
+  }
+
+  async #startOf(entrypoint: string): Promise<Failure | { program: FoundProgram; args: readonly string[] }> {
+    const commands = entryCommands(entrypoint)
+    for (const [name = '', ...args] of commands) {
+      if (name.startsWith(APP_DIR)) return { program: { path: name, needs: [], env: {} }, args }
+      const program = await this.#programs.find(name)
+      if (program !== undefined) return { program, args }
+    }
+    const [[name = ''] = []] = commands
+    const why = missingTools({ programs: [name], pythonModules: [] }, await this.#programs.tools(), hostname())
+    return {
+      failureClass: 'node',
+      code: 'PROGRAM_MISSING',
+      message: why?.text ?? `this machine has no ${name} to run ${entrypoint}`
+    }
+  }
+
+  async #runIn(
+    folders: TaskFolders,
+    tmp: ResultArea,
+    { task, io, host, gpus, programs, args }: HostRunInput
+  ): Promise<TaskOutcome> {
+    const { limits } = task
+    const { isolation, slots, cores = availableParallelism(), niceness, dataDir } = this.#options
+    const logs = new LogCapture(limits.logBytes, io.onLog)
+    const command = async (): Promise<ProgramCommand> =>
+      await hostCommand(
+        {
+          host,
+          gpus,
+          folders,
+          tmp: tmp.path,
+          settings: join(this.#dir, 'settings'),
+          hidden: [...Object.values(foldersByVariable()), ...(dataDir === undefined ? [] : [dataDir])],
+          programs,
+          args,
+          memoryMiB: limits.memoryMiB,
+          prefix: isolation === 'process' ? await diesWithParent() : []
+        },
+        isolation
+      )
+    const end = await runProgram(command, {
+      limits,
+      processes: MAX_PROCESSES,
+      areas: [folders.area, tmp],
+      logs,
+      signal: io.signal,
+      groups: this.#groups,
+      cores: () => Math.min(Math.max(host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
+      niceness: niceness?.() ?? 0,
+      onStart: io.onStart,
+      gate: io.gate
+    })
+    return (
+      notStarted(end, logs, task.entrypoint) ??
+      (await programOutcome(end, { task, io, logs, area: folders.area, scratchDir: this.#dir }))
+    )
+  }
+}
+
+interface HostRunInput {
+  readonly task: Task
+  readonly io: TaskIo
+  readonly host: HostTask
+  readonly gpus: readonly GpuDevice[]
+  readonly programs: readonly FoundProgram[]
+  readonly args: readonly string[]
+}
+
+/** The outcome of a task whose entry script is no program, or names an interpreter that is not there. */
+function notStarted(
+  { exitCode, usage }: ProgramEnd,
+  { kept }: LogCapture,
+  entrypoint: string
+): TaskOutcome | undefined {
+  const why = exitCode === 0 ? undefined : missingProgram(kept.stderr)
+  if (why === undefined) return undefined
+  const failure = appFailure('ENTRYPOINT_INVALID', `${entrypoint} could not be started: ${why}`, exitCode)
+  return { ok: false, ...failure, usage, logs: kept }
+}

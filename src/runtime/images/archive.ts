@@ -1,0 +1,313 @@
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import { type Pack, pack } from 'tar-stream'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { Image, ImagePart } from '../../model/machine.ts'
+import type { BlobStore } from '../../model/services.ts'
+import { MOST_NAME_CHARS, tarReader } from '../../fs/tar-reader.ts'
+import { verifiedLayer } from './layers.ts'
+import { manifestFor, MAX_DOCUMENT_BYTES, parseConfig, parseDocument } from './manifests.ts'
+
+const MAX_ENTRIES = 4096
+const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'repositories'])
+
+interface ReadOptions {
+  /** largest size of all layers together, unpacked */
+  readonly maxBytes: number
+  /** the architecture to take from an archive with several */
+  readonly architecture: string
+  readonly signal: AbortSignal
+}
+
+/** An image from an archive. Its pieces are in the store. */
+interface ReadImage {
+  readonly config: ImagePart
+  readonly layers: readonly ImagePart[]
+  readonly architecture: string
+}
+
+/**
+ * Reads one image from a tar stream, `docker save` output or an OCI image layout. Stores its pieces and checks every
+ * layer against the config.
+ * @throws NS_E_IMAGE, NS_E_TOO_LARGE
+ */
+export async function readArchive(
+  tar: AsyncIterable<Uint8Array>,
+  blobs: BlobStore,
+  options: ReadOptions
+): Promise<ReadImage> {
+  const contents = new Contents(blobs, options)
+  try {
+    await contents.read(tar)
+    const found = contents.has('manifest.json') ? savedImage(contents) : await layoutImage(contents, options)
+    const config = contents.part(found.config)
+    const parsed = parseConfig(await contents.bytes(found.config), 'the archive')
+    const layers = found.layers.map(name => contents.part(name))
+    await verifyLayers(layers, parsed.rootfs.diff_ids, blobs, options)
+    await contents.dropAllBut([config, ...layers])
+    return { config, layers, architecture: parsed.architecture }
+  } catch (error) {
+    await contents.dropAllBut([])
+    throw error
+  }
+}
+
+async function verifyLayers(
+  layers: readonly ImagePart[],
+  diffIds: readonly string[],
+  blobs: BlobStore,
+  { maxBytes, signal }: ReadOptions
+): Promise<void> {
+  if (layers.length !== diffIds.length)
+    throw new NightshiftError('NS_E_IMAGE', `the image has ${layers.length} layers, its config names ${diffIds.length}`)
+  const allowance = { bytes: maxBytes, signal }
+  for (const [i, layer] of layers.entries()) {
+    for await (const bytes of verifiedLayer(layer, diffIds[i] ?? '', blobs.open(layer.sha256), allowance)) {
+      if (bytes.byteLength > 0) signal.throwIfAborted()
+    }
+  }
+}
+
+interface Named {
+  readonly config: string
+  readonly layers: readonly string[]
+}
+
+/** The image in `docker save` output. */
+function savedImage(contents: Contents): Named {
+  const list: unknown = parse(contents.document('manifest.json'))
+  const entry = Array.isArray(list) && list.length === 1 ? (list[0] as Record<string, unknown> | null) : undefined
+  if (typeof entry?.Config !== 'string' || !isTexts(entry.Layers)) {
+    throw new NightshiftError('NS_E_IMAGE', 'the archive must hold exactly one image', {
+      remedy: 'save one image at a time: docker save NAME > FILE'
+    })
+  }
+  return { config: entry.Config, layers: entry.Layers }
+}
+
+async function layoutImage(contents: Contents, options: ReadOptions): Promise<Named> {
+  let bytes: Buffer = contents.document('index.json')
+  for (let depth = 0; depth < 3; depth++) {
+    const read = parseDocument(bytes, 'the archive')
+    if (read.kind === 'manifest')
+      return {
+        config: blobPath(read.manifest.config.digest),
+        layers: read.manifest.layers.map(layer => blobPath(layer.digest))
+      }
+    const digest =
+      read.index.manifests.length === 1
+        ? read.index.manifests[0]?.digest
+        : manifestFor(read.index, options.architecture)
+    if (digest === undefined)
+      throw new NightshiftError('NS_E_IMAGE', `the archive holds no image for linux/${options.architecture}`)
+    const part = contents.part(blobPath(digest))
+    if (`sha256:${part.sha256}` !== digest)
+      throw new NightshiftError('NS_E_IMAGE', `the archive's ${digest} does not match its digest`)
+    bytes = await contents.bytes(blobPath(digest))
+  }
+  throw new NightshiftError('NS_E_IMAGE', "the archive's index is nested too deep")
+}
+
+class Contents {
+  readonly #blobs: BlobStore
+  readonly #options: ReadOptions
+  readonly #documents = new Map<string, Buffer>()
+  readonly #parts = new Map<string, ImagePart>()
+  readonly #links = new Map<string, string>()
+  /** pieces that this archive added to the store */
+  readonly #added = new Set<string>()
+
+  constructor(blobs: BlobStore, options: ReadOptions) {
+    this.#blobs = blobs
+    this.#options = options
+  }
+
+  async read(tar: AsyncIterable<Uint8Array>): Promise<void> {
+    const { signal, maxBytes } = this.#options
+    const entries = tarReader()
+    const feeding = pipeline(Readable.from(tar), entries, { signal })
+    feeding.catch(() => undefined)
+    let left = maxBytes + 64 * MAX_DOCUMENT_BYTES
+    let count = 0
+    try {
+      for await (const entry of entries) {
+        const { name, type, size = 0, linkname } = entry.header
+        const path = posix.normalize(name)
+        if (++count > MAX_ENTRIES)
+          throw new NightshiftError('NS_E_IMAGE', `the archive has more than ${MAX_ENTRIES} entries`)
+        left -= size
+        if (left < 0)
+          throw new NightshiftError(
+            'NS_E_TOO_LARGE',
+            `the image in the archive is larger than the ${Math.round(maxBytes / 1024 / 1024)} MiB allowed`
+          )
+        if (type === 'file' && DOCUMENTS.has(path))
+          this.#documents.set(path, await document(entry as AsyncIterable<Uint8Array>, size))
+        else if (type === 'file') await this.#keep(path, entry as AsyncIterable<Uint8Array>, signal)
+        else {
+          if ((type === 'symlink' || type === 'link') && linkname)
+            this.#links.set(
+              path,
+              type === 'link' ? posix.normalize(linkname) : posix.join(posix.dirname(path), linkname)
+            )
+          entry.resume()
+        }
+      }
+      await feeding
+    } catch (error) {
+      signal.throwIfAborted()
+      if (error instanceof NightshiftError) throw error
+      throw new NightshiftError('NS_E_IMAGE', `this is no archive of an image: ${errorMessage(error)}`, {
+        remedy: 'make one with "docker save NAME > FILE"',
+        cause: error
+      })
+    }
+  }
+
+  async #keep(path: string, entry: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
+    const { sha256, size } = await this.#blobs.put(entry, { signal })
+    this.#parts.set(path, { sha256, size })
+    this.#added.add(sha256)
+  }
+
+  has(name: string): boolean {
+    return this.#documents.has(name)
+  }
+
+  document(name: string): Buffer {
+    const found = this.#documents.get(name)
+    if (found === undefined)
+      throw new NightshiftError(
+        'NS_E_IMAGE',
+        `the archive has no ${name}: it is neither a "docker save" archive nor an OCI layout`
+      )
+    return found
+  }
+
+  /** A file of the archive, also through a link. */
+  part(name: string): ImagePart {
+    const path = name.length > MOST_NAME_CHARS ? name : posix.normalize(name)
+    const found = this.#parts.get(path) ?? this.#parts.get(this.#links.get(path) ?? '')
+    if (found === undefined)
+      throw new NightshiftError(
+        'NS_E_IMAGE',
+        `the archive names ${JSON.stringify(name.slice(0, 200))} but does not hold it`
+      )
+    return found
+  }
+
+  async bytes(name: string): Promise<Buffer> {
+    const part = this.part(name)
+    if (part.size > MAX_DOCUMENT_BYTES)
+      throw new NightshiftError('NS_E_IMAGE', `${name.slice(0, 200)} of the archive is too large for a manifest`)
+    return await buffer(Readable.from(this.#blobs.open(part.sha256)))
+  }
+
+  async dropAllBut(kept: readonly ImagePart[]): Promise<void> {
+    const keep = new Set(kept.map(part => part.sha256))
+    for (const sha256 of this.#added) if (!keep.has(sha256)) await this.#blobs.delete(sha256)
+  }
+}
+
+async function document(entry: AsyncIterable<Uint8Array>, size: number): Promise<Buffer> {
+  if (size > MAX_DOCUMENT_BYTES) throw new NightshiftError('NS_E_IMAGE', 'a manifest of the archive is too large')
+  return await buffer(Readable.from(entry))
+}
+
+function blobPath(digest: string): string {
+  return `blobs/sha256/${digest.slice('sha256:'.length)}`
+}
+
+function isTexts(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every(item => typeof item === 'string')
+}
+
+function parse(bytes: Buffer): unknown {
+  try {
+    return JSON.parse(bytes.toString('utf8')) as unknown
+  } catch (error) {
+    throw new NightshiftError('NS_E_IMAGE', "the archive's manifest.json is not JSON", { cause: error })
+  }
+}
+
+interface ArchiveSource {
+  readonly config: Uint8Array
+  /** returns the bytes of a layer; called for one layer at a time, lowest first */
+  readonly layer: (part: ImagePart, index: number) => Promise<AsyncIterable<Uint8Array>> | AsyncIterable<Uint8Array>
+  readonly signal: AbortSignal
+}
+
+/** A file of an archive. */
+export interface PackedFile {
+  readonly name: string
+  readonly size: number
+  readonly data: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+}
+
+interface Packing {
+  readonly stream: Pack
+  readonly done: Promise<void>
+}
+
+/** An image in the form of `docker save`, which every engine loads. */
+export function packArchive(image: Image, name: string, source: ArchiveSource): Packing {
+  return packFiles(filesOf(image, name, source))
+}
+
+async function* filesOf(
+  image: Image,
+  name: string,
+  { config, layer, signal }: ArchiveSource
+): AsyncGenerator<PackedFile> {
+  const configName = `${image.config.sha256}.json`
+  yield wholeFile(configName, config)
+  for (const [i, part] of image.layers.entries()) {
+    signal.throwIfAborted()
+    yield { name: `${i}.tar`, size: part.size, data: await layer(part, i) }
+  }
+  yield manifestFile(
+    name,
+    configName,
+    image.layers.map((_, i) => `${i}.tar`)
+  )
+}
+
+export function wholeFile(name: string, bytes: Uint8Array): PackedFile {
+  return { name, size: bytes.byteLength, data: [bytes] }
+}
+
+/** Says which files of an archive are the image of this name. */
+export function manifestFile(name: string, config: string, layers: readonly string[]): PackedFile {
+  return wholeFile('manifest.json', Buffer.from(JSON.stringify([{ Config: config, RepoTags: [name], Layers: layers }])))
+}
+
+/** A file is asked for when the one before it has been read. */
+export function packFiles(files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Packing {
+  const stream = pack()
+  // its reader may go before it has begun, and an error without a listener would end the process
+  stream.on('error', () => undefined)
+  const done = fill(stream, files)
+  done.catch((error: unknown) => stream.destroy(error as Error))
+  return { stream, done }
+}
+
+async function fill(stream: Pack, files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Promise<void> {
+  for await (const { name, size, data } of files)
+    await pipeline(
+      Readable.from(upTo(size, data), { objectMode: false }),
+      stream.entry({ name, size, mode: 0o444, mtime: new Date(0) })
+    )
+  stream.finalize()
+}
+
+/** The packer passes on what is too much before it fails, and a reader takes that for further files of the archive. */
+async function* upTo(size: number, data: PackedFile['data']): AsyncGenerator<Uint8Array> {
+  let left = size
+  for await (const bytes of data) {
+    left -= bytes.byteLength
+    if (left < 0) throw new NightshiftError('NS_E_IMAGE', `a piece of the image is longer than its ${size} bytes`)
+    yield bytes
+  }
+}

@@ -1,0 +1,245 @@
+import { createReadStream, createWriteStream } from 'node:fs'
+import { chmod, link, mkdir, stat, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { NightshiftError } from '../../model/errors.ts'
+import { Breaks } from '../../util/breaks.ts'
+import type { KeepName } from './name-memory.ts'
+import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
+
+interface Folder {
+  readonly kind: 'folder'
+  mode: number
+  readonly children: Map<string, Node>
+}
+
+interface File {
+  readonly kind: 'file'
+  /** where its content is in a layer: as one path that would take a kilobyte of memory */
+  readonly dir: string
+  readonly content: number
+  /** its copy in the image, when the disk gives that one no more names */
+  path?: string
+  copying?: Promise<number>
+}
+
+type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
+
+/** As deep as the kernel follows links. */
+const MOST_LINKS = 40
+const MOST_FOLDERS_DEEP = 256
+/** Names in all layers together, which are held in memory. */
+const MOST_NAMES = 2_000_000
+/** Characters in all of them together: however short a name is, the path to it stays in memory too. */
+const MOST_CHARACTERS = 128 * 1024 * 1024
+/** A name in a layer can be a folder in a folder in a folder, so folders are counted beside the names. */
+const MOST_FOLDERS = 500_000
+/** Folders entered on the way to all files. Links can make one way very long. */
+const MOST_STEPS = 20_000_000
+/** What a folder takes on most disks. A link takes less, but disks have room for a fixed number of them. */
+const BLOCK_BYTES = 4096
+/** What a name takes in its folder, beside its own bytes. */
+const NAME_BYTES = 12
+
+/** The files of an image, as its layers make them one after the other. Nothing is on the disk before `build`. */
+export class ImageTree {
+  readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
+  readonly #keep: KeepName | undefined
+  #folders = 0
+  #names = 0
+  #characters = 0
+  #steps = 0
+
+  /** @param keep told of its folders, of which a few names can make many */
+  constructor(keep?: KeepName) {
+    this.#keep = keep
+  }
+
+  /** @param dir the folder that the layer was unpacked into */
+  async apply({ entries }: UnpackedLayer, dir: string, signal?: AbortSignal): Promise<void> {
+    const breaks = new Breaks()
+    this.#names += entries.length
+    checkNames(this.#names)
+    for (const entry of entries) this.#characters += entry.path.length + (entry.kind === 'link' ? entry.to.length : 0)
+    if (this.#characters > MOST_CHARACTERS) throw new NightshiftError('NS_E_IMAGE', 'the image has names without end')
+    // what a layer removes is what the layers below it have
+    for (const entry of entries) {
+      if (entry.kind !== 'gone') continue
+      await breaks.take()
+      signal?.throwIfAborted()
+      const at = this.#find(entry.path)
+      if (entry.inside && at?.kind === 'folder') at.children.clear()
+      else if (!entry.inside) this.#parentOf(entry.path, false)?.children.delete(nameOf(entry.path))
+    }
+    for (const entry of entries) {
+      if (entry.kind === 'gone') continue
+      await breaks.take()
+      signal?.throwIfAborted()
+      const parent = this.#parentOf(entry.path, true)
+      if (parent === undefined) continue
+      const name = nameOf(entry.path)
+      const before = parent.children.get(name)
+      if (entry.kind === 'folder' && before?.kind === 'folder') before.mode = entry.mode
+      else if (entry.kind === 'folder') parent.children.set(name, this.#folder(entry.mode))
+      else if (entry.kind === 'file') parent.children.set(name, { kind: 'file', dir, content: entry.content })
+      else if (entry.kind === 'link') parent.children.set(name, { kind: 'link', to: entry.to })
+      else {
+        const same = this.#find(entry.as)
+        if (same !== undefined && same.kind !== 'folder') parent.children.set(name, same)
+      }
+    }
+  }
+
+  /** Makes sure of a real folder, with real folders above it: something will be mounted there. */
+  place(path: string): void {
+    let at = this.#root
+    for (const name of path.split('/').filter(Boolean)) {
+      const next = at.children.get(name)
+      if (next?.kind === 'folder') at = next
+      else {
+        const made = this.#folder(0o755)
+        at.children.set(name, made)
+        at = made
+      }
+    }
+  }
+
+  /**
+   * Writes the tree to a new folder. Files are shared with the layers, not copied.
+   * @returns what its folders, links and copies take on the disk, bytes
+   */
+  async build(dir: string, signal?: AbortSignal): Promise<number> {
+    return await buildFolder(this.#root, dir, 0, signal)
+  }
+
+  #folder(mode: number): Folder {
+    if (++this.#folders > MOST_FOLDERS)
+      throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_FOLDERS} folders`)
+    this.#keep?.(0)
+    return { kind: 'folder', mode, children: new Map() }
+  }
+
+  /** The folder that holds `path`. Links on the way are followed inside the image, as an engine does. */
+  #parentOf(path: string, make: boolean): Folder | undefined {
+    const names = path.split('/').slice(0, -1)
+    const found = this.#walk(names, make, { left: MOST_LINKS })
+    return found?.kind === 'folder' ? found : undefined
+  }
+
+  #find(path: string): Node | undefined {
+    return path === '' ? this.#root : this.#parentOf(path, false)?.children.get(nameOf(path))
+  }
+
+  #walk(
+    names: readonly string[],
+    make: boolean,
+    links: { left: number },
+    from: readonly string[] = []
+  ): Node | undefined {
+    this.#steps += from.length + names.length
+    if (this.#steps > MOST_STEPS)
+      throw new NightshiftError('NS_E_IMAGE', 'the way to the files of the image takes too many steps')
+    const trail: Folder[] = [this.#root]
+    const walked: string[] = []
+    for (const [i, name] of [...from, ...names].entries()) {
+      const at = trail.at(-1) ?? this.#root
+      if (name === '' || name === '.') continue
+      if (name === '..') {
+        if (trail.length > 1) {
+          trail.pop()
+          walked.pop()
+        }
+        continue
+      }
+      let next = at.children.get(name)
+      if (next?.kind === 'link') {
+        if (links.left-- <= 0) throw new NightshiftError('NS_E_IMAGE', 'the image has links that lead in circles')
+        const rest = [...from, ...names].slice(i + 1)
+        const start = next.to.startsWith('/') ? [] : walked
+        return this.#walk([...next.to.split('/'), ...rest], make, links, start)
+      }
+      if (next?.kind !== 'folder') {
+        if (!make) return undefined
+        next = this.#folder(0o755)
+        at.children.set(name, next)
+      }
+      trail.push(next)
+      walked.push(name)
+      if (trail.length > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image has folders without end')
+    }
+    return trail.at(-1)
+  }
+}
+
+/** @throws NS_E_IMAGE for more names than an image may have */
+export function checkNames(count: number): void {
+  if (count > MOST_NAMES) throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_NAMES} files`)
+}
+
+function nameOf(path: string): string {
+  return path.slice(path.lastIndexOf('/') + 1)
+}
+
+/** Files that are linked at the same time. */
+const AT_ONCE = 64
+
+async function buildFolder(
+  { mode, children }: Folder,
+  path: string,
+  depth: number,
+  signal: AbortSignal | undefined
+): Promise<number> {
+  signal?.throwIfAborted()
+  if (depth > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image has folders without end')
+  await mkdir(path)
+  let bytes = BLOCK_BYTES
+  const others: (readonly [string, Exclude<Node, Folder>])[] = []
+  for (const [name, node] of children) {
+    bytes += Buffer.byteLength(name) + NAME_BYTES
+    if (node.kind === 'folder') bytes += await buildFolder(node, join(path, name), depth + 1, signal)
+    else {
+      if (node.kind === 'link') bytes += BLOCK_BYTES
+      others.push([name, node])
+    }
+  }
+  for (let at = 0; at < others.length; at += AT_ONCE) {
+    signal?.throwIfAborted()
+    await Promise.all(
+      others.slice(at, at + AT_ONCE).map(async ([name, node]) => {
+        if (node.kind === 'link') return await symlink(node.to, join(path, name))
+        const copied = await addName(node, join(path, name), signal)
+        bytes += copied
+      })
+    )
+  }
+  // its owner must be able to remove it again
+  await chmod(path, mode | 0o700)
+  return bytes
+}
+
+/**
+ * A file has only so many names on most disks. Further ones are those of a copy, not of a copy each.
+ * @returns the bytes that were copied
+ */
+async function addName(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
+  await file.copying
+  const { path } = file
+  const from = path ?? contentFile(file.dir, file.content)
+  try {
+    await link(from, to)
+    return 0
+  } catch {
+    if (file.path !== path) return await addName(file, to, signal)
+    file.path = to
+    file.copying = copy(from, to, signal)
+    return await file.copying
+  }
+}
+
+/** Nothing could stop `copyFile` at the last space of the disk. */
+async function copy(from: string, to: string, signal: AbortSignal | undefined): Promise<number> {
+  const { mode, size } = await stat(from)
+  await pipeline(createReadStream(from), createWriteStream(to, { flags: 'wx' }), { signal })
+  await chmod(to, mode)
+  return size
+}

@@ -1,0 +1,202 @@
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { Readable, Writable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import zlib from 'node:zlib'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import type { ImagePart } from '../../model/machine.ts'
+import { countStreamMemory } from './name-memory.ts'
+import type { OnEntry } from './tar-entries.ts'
+import { TarNames } from './tar-names.ts'
+
+/** What a file or folder takes on most disks beside its content. */
+const NAME_BYTES = 4096
+
+/** Room that is left for the unpacked layers of one image. */
+interface Allowance {
+  bytes: number
+  /** ends the unpacking at once: one small piece of a layer can become gigabytes */
+  readonly signal?: AbortSignal
+}
+
+interface LayerFacts {
+  /** of its tar */
+  readonly bytes: number
+  readonly names: Pick<TarNames, 'count' | 'hasDevices' | 'sbinLinks'>
+}
+
+/** Who looks at a layer that passes. What they throw ends it. */
+export interface LayerWatch {
+  readonly onEntry?: OnEntry
+  /** told what the layer has, once it is checked */
+  readonly onRead?: (read: LayerFacts) => void
+}
+
+/**
+ * Passes a layer's bytes on and checks their size and hash, and the size and hash of their unpacked content. The last
+ * piece comes only after all checks, so a reader never gets a whole layer that is wrong.
+ * @throws NS_E_IMAGE, NS_E_TOO_LARGE
+ */
+export async function* verifiedLayer(
+  part: ImagePart,
+  diffId: string,
+  data: AsyncIterable<Uint8Array>,
+  allowance: Allowance,
+  { onEntry, onRead }: LayerWatch = {}
+): AsyncGenerator<Uint8Array> {
+  const packed = createHash('sha256')
+  const unpacking = new Unpacking(diffId, allowance, onEntry)
+  let size = 0
+  let last: Uint8Array | undefined
+  try {
+    for await (const bytes of data) {
+      if (bytes.byteLength === 0) continue
+      size += bytes.byteLength
+      if (size > part.size) throw corrupt(part, `is longer than the ${part.size} bytes announced`)
+      packed.update(bytes)
+      await unpacking.write(bytes)
+      if (last !== undefined) yield last
+      last = bytes
+    }
+    if (size !== part.size) throw corrupt(part, `has ${size} of ${part.size} bytes`)
+    if (packed.digest('hex') !== part.sha256) throw corrupt(part, 'does not match its digest')
+    await unpacking.end(size)
+  } catch (error) {
+    allowance.signal?.throwIfAborted()
+    throw asNightshiftError(error, 'NS_E_UNREACHABLE')
+  } finally {
+    unpacking.destroy()
+  }
+  onRead?.(unpacking)
+  if (last !== undefined) yield last
+}
+
+/** The tar of a layer, with empty files in the place of its devices and pipes. */
+export async function* withoutDevices(layer: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const packed = Readable.from(layer, { objectMode: false })
+  const names = new TarNames()
+  try {
+    await once(packed, 'readable')
+    const head = (packed.read() as Buffer | null) ?? Buffer.alloc(0)
+    packed.unshift(head)
+    const inflate = decompressor(head)
+    // an error ends both streams, and so the loop
+    if (inflate !== undefined) pipeline(packed, inflate).catch(() => undefined)
+    for await (const bytes of inflate ?? packed) yield names.add(bytes as Buffer)
+  } finally {
+    packed.destroy()
+  }
+}
+
+/** Unpacks a layer to count and hash its content, without keeping it. */
+class Unpacking {
+  readonly names: TarNames
+  bytes = 0
+  readonly #diffId: string
+  readonly #allowance: Allowance
+  readonly #hash = createHash('sha256')
+  #input: Writable | undefined
+  #done: Promise<void> | undefined
+  #error: Error | undefined
+
+  constructor(diffId: string, allowance: Allowance, onEntry: OnEntry | undefined) {
+    this.names = new TarNames(onEntry)
+    this.#diffId = diffId
+    this.#allowance = allowance
+  }
+
+  async write(bytes: Uint8Array): Promise<void> {
+    this.#input ??= this.#open(bytes)
+    if (this.#error !== undefined) throw this.#error
+    // nothing would read it, so all of it would stay in memory
+    if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw goesOn()
+    if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain'), this.#done])
+    if (this.#error !== undefined) throw this.#error as Error
+  }
+
+  async end(packedBytes: number): Promise<void> {
+    this.#input?.end()
+    await this.#done
+    if (this.#error !== undefined) throw this.#error
+    // an engine would unpack the rest uncounted
+    requireAllRead(this.#input, packedBytes)
+    this.names.end()
+    if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
+      throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
+  }
+
+  destroy(): void {
+    this.#input?.destroy()
+    this.#done?.catch(() => undefined)
+  }
+
+  #open(head: Uint8Array): Writable {
+    const count = new Writable({
+      write: (bytes: Uint8Array, _, next) => {
+        this.#hash.update(bytes)
+        this.bytes += bytes.byteLength
+        const before = this.names.count
+        try {
+          this.#allowance.signal?.throwIfAborted()
+          this.names.add(bytes)
+        } catch (error) {
+          return next(error as Error)
+        }
+        this.#allowance.bytes -= bytes.byteLength + (this.names.count - before) * NAME_BYTES
+        next(this.#allowance.bytes < 0 ? tooLarge() : null)
+      }
+    })
+    const inflate = decompressor(head)
+    this.#done = (inflate === undefined ? once(count, 'close').then(() => undefined) : pipeline(inflate, count)).catch(
+      (error: unknown) => {
+        this.#error ??=
+          error instanceof NightshiftError
+            ? error
+            : new NightshiftError('NS_E_IMAGE', 'a layer of the image cannot be unpacked', { cause: error })
+      }
+    )
+    count.on('error', error => {
+      this.#error ??= error
+    })
+    return inflate ?? count
+  }
+}
+
+/** A layer in zstd says how much memory its reader needs. Engines pack with 32 MiB at most. */
+const WINDOW_BITS = 25
+
+/** What unpacks data that begins so, and has to be ended or destroyed; undefined for data that is not packed. */
+export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
+  if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
+  if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
+  const make = (zlib as { createZstdDecompress?: (options: object) => unknown }).createZstdDecompress
+  if (make === undefined)
+    throw new NightshiftError('NS_E_IMAGE', 'the image has zstd layers, which this Node cannot read', {
+      remedy: 'use Node 22.15 or newer, or build the image with gzip layers'
+    })
+  const { ZSTD_d_windowLogMax: mostWindow } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
+  const inflate = make({ params: { [mostWindow]: WINDOW_BITS } }) as NodeJS.ReadWriteStream & Writable
+  countStreamMemory(inflate, 2 ** WINDOW_BITS)
+  return inflate
+}
+
+/**
+ * Node may stop without an error at the end of a frame of zstd. Whether it does depends on the pieces that it is given.
+ * @throws NS_E_IMAGE when a `decompressor` that has ended did not read all bytes of its layer
+ */
+export function requireAllRead(inflate: Writable | undefined, packedBytes: number): void {
+  const { bytesWritten = packedBytes } = (inflate ?? {}) as { bytesWritten?: number }
+  if (bytesWritten < packedBytes) throw goesOn()
+}
+
+function corrupt(part: ImagePart, why: string): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', `the layer sha256:${part.sha256.slice(0, 12)}… ${why}`)
+}
+
+function goesOn(): NightshiftError {
+  return new NightshiftError('NS_E_IMAGE', 'a layer of the image goes on after its end')
+}
+
+export function tooLarge(): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the image unpacks to more than is allowed here')
+}

@@ -1,0 +1,362 @@
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
+import { comparePaths } from '../../model/paths.ts'
+import type { DurableBlobStore, Store } from '../../model/services.ts'
+import { BoundedMap } from '../../util/bounded-map.ts'
+import { packArchive, readArchive } from './archive.ts'
+import { verifiedLayer } from './layers.ts'
+import { parseConfig } from './manifests.ts'
+import { formatReference, type ImageReference, parseReference } from './references.ts'
+import { type Credentials, isLoopback, readToParse, RegistryClient } from './registry.ts'
+
+const PREFIX = 'image/'
+const AFTER = 'image0'
+/** So many images fill the quota however small they are, as their records are in memory. */
+const MOST_IMAGES = 1000
+/** Layers that are remembered; one that is forgotten is fetched again. */
+const MOST_FETCHED = 4096
+
+/** An image of this machine's container engine. */
+export interface LocalImage {
+  /** whether the engine pulled it, so that a registry has it under this name */
+  readonly pulled: boolean
+  /** returns the image in the form of `docker save` */
+  readonly save: (signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
+  /** hex hash of its config */
+  readonly id: string
+}
+
+interface LibraryOptions {
+  readonly blobs: DurableBlobStore
+  readonly store: Store
+  /** finds an image in this machine's engine */
+  readonly local?: (reference: string) => Promise<LocalImage | undefined>
+  /** in the spelling of images, e.g. `amd64` */
+  readonly architecture: string
+  /** largest size of an image, unpacked */
+  readonly maxBytes: number
+  /** room for all images; beyond it the least recently used ones go, imported ones only for others */
+  readonly quotaBytes: number
+  /** names of images that running jobs need, which stay */
+  readonly needed: () => ReadonlySet<string>
+  readonly now: () => number
+  readonly log: (message: string) => void
+  /** guests may name registries in this machine's own network, though none on this machine */
+  readonly allowsInner?: boolean
+}
+
+interface StoredImage {
+  readonly image: Image
+  readonly origin: 'registry' | 'engine' | 'import'
+  readonly usedAt: number
+}
+
+interface EnsureOptions {
+  /** for images that need a login; workers do not fetch those from the registry themselves */
+  readonly credentials?: Credentials | undefined
+  /** for somebody who may not reach what is near this machine: a registry there is not asked then */
+  readonly isForGuest?: boolean
+  /** nothing is fetched where the name can only be that of an image which a registry of the internet gives to all */
+  readonly onlyOwn?: boolean
+  readonly signal: AbortSignal
+  /** the total is not known of an image that this machine's engine has */
+  readonly onProgress?: (bytes: number, total?: number) => void
+}
+
+/**
+ * The images that a coordinator's jobs need, in its blob store. They come from a registry, from the machine's engine or
+ * from an archive. Workers get them from here, piece by piece.
+ */
+export class ImageLibrary {
+  readonly #options: LibraryOptions
+  /** by name; read once, so that many requests at a time have the same ones in memory */
+  #records: Promise<Map<string, StoredImage>> | undefined
+  /** layers that registries have sent: a pull that broke off goes on with them */
+  readonly #fetched = new BoundedMap<string, true>(MOST_FETCHED)
+
+  constructor(options: LibraryOptions) {
+    this.#options = options
+  }
+
+  /**
+   * Returns the image of this name and fetches it when it is missing or has changed.
+   * @throws NS_E_IMAGE, NS_E_UNREACHABLE, NS_E_TOO_LARGE
+   */
+  async ensure(name: string, options: EnsureOptions): Promise<Image> {
+    const reference = parseReference(name)
+    const full = formatReference(reference)
+    const kept = await this.#kept(full)
+    if (kept?.origin === 'import') return await this.#used(kept)
+    const local = await this.#options.local?.(full)
+    if (local?.pulled === false) return await this.#fromEngine(full, local, kept, options)
+    const client = new RegistryClient(reference.registry, options.credentials)
+    // a registry that only this network reaches often asks for no login, and still is not for all
+    if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isInner()))
+      return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
+    if (options.onlyOwn === true && local === undefined && (kept === undefined || kept.image.registry === true))
+      throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
+        remedy: 'leave "onlyOwn" out to get it from its registry'
+      })
+    if (options.isForGuest === true && (await this.#isNear(reference.registry, client))) {
+      if (kept !== undefined) return await this.#used(kept)
+      throw new NightshiftError(
+        'NS_E_IMAGE',
+        `the image ${full} is not here yet, and its registry is in the coordinator's own network`,
+        { remedy: 'ask an administrator of this coordinator to get it with "nightshift image pull"' }
+      )
+    }
+    try {
+      return await this.#fromRegistry(client, reference, full, kept, options)
+    } catch (error) {
+      options.signal.throwIfAborted()
+      const why = error instanceof NightshiftError && (error.code === 'NS_E_UNREACHABLE' || error.code === 'NS_E_IMAGE')
+      if (!why || (kept === undefined && local === undefined)) throw fetchError(full, error)
+      this.#options.log(`${errorMessage(error)}; this machine's own copy of the image ${full} is used`)
+      return local === undefined
+        ? await this.#used(kept as StoredImage)
+        : await this.#fromEngine(full, local, kept, options)
+    }
+  }
+
+  /** Stores the image in an archive, under `name`: its own could be that of any image which jobs run. */
+  async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal): Promise<Image> {
+    const { blobs, maxBytes, architecture } = this.#options
+    const read = await readArchive(tar, blobs, { maxBytes, architecture, signal })
+    const image: Image = {
+      reference: formatReference(parseReference(name)),
+      config: read.config,
+      layers: [...read.layers],
+      architecture: read.architecture
+    }
+    await this.#keep({ image, origin: 'import', usedAt: this.#options.now() })
+    return image
+  }
+
+  /** Returns the image in the form of `docker save`. Throws NS_E_IMAGE when it is not here. */
+  async export(name: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    const { image } = await this.#find(name)
+    const config = await buffer(Readable.from(this.#options.blobs.open(image.config.sha256)))
+    return packArchive(image, image.reference, { config, layer: part => this.part(part), signal })
+      .stream as unknown as AsyncIterable<Uint8Array>
+  }
+
+  async remove(name: string): Promise<void> {
+    const { image } = await this.#find(name)
+    await this.#forget([image.reference])
+  }
+
+  async list(): Promise<readonly StoredImage[]> {
+    return [...(await this.#all()).values()].sort((a, b) => comparePaths(a.image.reference, b.image.reference))
+  }
+
+  async #all(): Promise<Map<string, StoredImage>> {
+    return await (this.#records ??= recordsIn(this.#options.store).catch((error: unknown) => {
+      this.#records = undefined
+      throw error
+    }))
+  }
+
+  part(part: ImagePart): AsyncIterable<Uint8Array> {
+    return this.#options.blobs.open(part.sha256)
+  }
+
+  async #isNear(registry: string, client: RegistryClient): Promise<boolean> {
+    return isLoopback(registry) || (this.#options.allowsInner !== true && (await client.isInner()))
+  }
+
+  async #find(name: string): Promise<StoredImage> {
+    const full = formatReference(parseReference(name))
+    const kept = await this.#kept(full)
+    if (kept !== undefined) return kept
+    throw new NightshiftError('NS_E_IMAGE', `there is no image ${full} here`, {
+      remedy: 'see "nightshift image list", or bring it with "nightshift image import" or "nightshift image pull"'
+    })
+  }
+
+  async #fromEngine(
+    full: string,
+    local: LocalImage,
+    kept: StoredImage | undefined,
+    { signal, onProgress }: EnsureOptions
+  ): Promise<Image> {
+    if (kept !== undefined && kept.image.config.sha256 === local.id) return await this.#used(kept)
+    const { blobs, maxBytes, architecture } = this.#options
+    const {
+      config,
+      layers,
+      architecture: made
+    } = await readArchive(counted(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
+    const image: Image = { reference: full, config, layers: [...layers], architecture: made }
+    await this.#keep({ image, origin: 'engine', usedAt: this.#options.now() })
+    return image
+  }
+
+  async #fromRegistry(
+    client: RegistryClient,
+    reference: ImageReference,
+    full: string,
+    kept: StoredImage | undefined,
+    options: EnsureOptions
+  ): Promise<Image> {
+    const { blobs, maxBytes } = this.#options
+    const manifest = await client.imageManifest(reference, this.#options.architecture, options.signal)
+    const config = partOf(manifest.config)
+    const layers = manifest.layers.map(partOf)
+    const known = kept !== undefined && kept.image.config.sha256 === config.sha256
+    if (known && (kept.image.registry === true) === (options.credentials === undefined)) return await this.#used(kept)
+    const packed = layers.reduce((sum, layer) => sum + layer.size, 0)
+    if (packed > maxBytes)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `the image ${full} has ${mib(packed)} MiB packed, ${mib(maxBytes)} MiB unpacked are allowed here`,
+        { remedy: 'raise --max-image-size of the coordinator' }
+      )
+    const bytes = await readToParse(
+      await client.blob(reference, `sha256:${config.sha256}`, options.signal),
+      options.signal
+    )
+    requireSize(config, bytes.byteLength)
+    const parsed = parseConfig(bytes, full)
+    await blobs.put(bytes, { expect: config.sha256 })
+    const allowance = { bytes: maxBytes, signal: options.signal }
+    // a registry could name any content that is here as a layer, and a worker of its maker would then be sent it
+    const ofImages = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
+    let done = 0
+    for (const [i, layer] of layers.entries()) {
+      const before = done
+      const tell = (bytes: number): void => options.onProgress?.(before + bytes, packed)
+      done += layer.size
+      if ((ofImages.has(layer.sha256) || this.#fetched.has(layer.sha256)) && (await blobs.has(layer.sha256))) {
+        requireSize(layer, await blobs.size(layer.sha256))
+        continue
+      }
+      const data = await client.blob(reference, `sha256:${layer.sha256}`, options.signal)
+      await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, tell), allowance), {
+        expect: layer.sha256,
+        signal: options.signal
+      })
+      this.#fetched.set(layer.sha256, true)
+    }
+    const image: Image = {
+      reference: full,
+      config,
+      layers,
+      architecture: parsed.architecture,
+      ...(options.credentials === undefined ? { registry: true } : {})
+    }
+    await this.#keep({ image, origin: 'registry', usedAt: this.#options.now() })
+    return image
+  }
+
+  async #kept(full: string): Promise<StoredImage | undefined> {
+    const kept = (await this.#all()).get(full)
+    if (kept === undefined) return undefined
+    for (const { sha256 } of [kept.image.config, ...kept.image.layers])
+      if (!(await this.#options.blobs.has(sha256))) return undefined
+    return kept
+  }
+
+  async #used(kept: StoredImage): Promise<Image> {
+    const records = await this.#all()
+    // a registry may have taken long to answer, and another image has the name by now
+    if (records.get(kept.image.reference)?.image === kept.image)
+      await this.#write(records, { ...kept, usedAt: this.#options.now() })
+    return kept.image
+  }
+
+  async #keep(stored: StoredImage): Promise<void> {
+    await this.#options.blobs.sync()
+    // what was imported may be nowhere else: only another import takes its place
+    const stays = ({ origin }: StoredImage): boolean => origin === 'import' && stored.origin !== 'import'
+    const records = await this.#all()
+    const { reference } = stored.image
+    const before = records.get(reference)
+    const damaged = (await this.#kept(reference)) === undefined ? before : undefined
+    const there = records.get(reference)
+    // any user can have a pull under way while the owner imports that name
+    if (there !== undefined && there !== damaged && stays(there)) return
+    await this.#write(records, stored)
+    const all = (await this.list())
+      .filter(({ image }) => image.reference !== stored.image.reference)
+      .sort((a, b) => Number(stays(b)) - Number(stays(a)) || b.usedAt - a.usedAt)
+    const { quotaBytes } = this.#options
+    const roomOf = (image: Image): number => Math.max(imageBytes(image), quotaBytes / MOST_IMAGES)
+    const needed = this.#options.needed()
+    let total = roomOf(stored.image)
+    const dropped: string[] = []
+    for (const other of all) {
+      const { image } = other
+      total += roomOf(image)
+      if (total > quotaBytes && !stays(other) && !needed.has(image.reference)) dropped.push(image.reference)
+    }
+    if (dropped.length > 0) await this.#forget(dropped)
+  }
+
+  async #write(records: Map<string, StoredImage>, stored: StoredImage): Promise<void> {
+    // first here: its caller has just looked at what is there
+    records.set(stored.image.reference, stored)
+    await this.#options.store.batch([{ key: PREFIX + stored.image.reference, value: JSON.stringify(stored) }])
+  }
+
+  async #forget(names: readonly string[]): Promise<void> {
+    const records = await this.#all()
+    const all = [...records.values()]
+    const gone = new Set(names)
+    const needed = new Set(
+      all
+        .filter(({ image }) => !gone.has(image.reference))
+        .flatMap(({ image }) => [image.config, ...image.layers].map(part => part.sha256))
+    )
+    await this.#options.store.batch(names.map(name => ({ key: PREFIX + name, value: undefined })))
+    for (const name of names) records.delete(name)
+    for (const { image } of all.filter(({ image }) => gone.has(image.reference))) {
+      for (const { sha256 } of [image.config, ...image.layers])
+        if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
+    }
+  }
+}
+
+async function recordsIn(store: Store): Promise<Map<string, StoredImage>> {
+  const records = new Map<string, StoredImage>()
+  for await (const [key, text] of store.range({ gte: PREFIX, lt: AFTER }))
+    records.set(key.slice(PREFIX.length), JSON.parse(text) as StoredImage)
+  return records
+}
+
+async function* counted(
+  data: AsyncIterable<Uint8Array>,
+  onProgress: EnsureOptions['onProgress']
+): AsyncGenerator<Uint8Array> {
+  let done = 0
+  for await (const piece of data) {
+    onProgress?.((done += piece.length))
+    yield piece
+  }
+}
+
+function partOf({ digest, size }: { readonly digest: string; readonly size: number }): ImagePart {
+  return { sha256: digest.slice('sha256:'.length), size }
+}
+
+/** Images go by these sizes when room is needed: a false one would push all others out, or count as nothing. */
+function requireSize({ sha256, size }: ImagePart, found: number | undefined): void {
+  if (found !== size)
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `its part sha256:${sha256.slice(0, 12)}… has not the ${size} bytes announced`
+    )
+}
+
+function fetchError(full: string, error: unknown): unknown {
+  if (!(error instanceof NightshiftError)) return error
+  return new NightshiftError(error.code, `the image ${full} cannot be fetched: ${error.message}`, {
+    remedy: error.remedy,
+    cause: error
+  })
+}
+
+function mib(bytes: number): number {
+  return Math.round(bytes / 1024 / 1024)
+}

@@ -1,0 +1,127 @@
+import { type Static, Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
+import { NightshiftError } from '../../model/errors.ts'
+import { isTooDeep } from '../../util/json-memory.ts'
+
+/** Largest manifest, index or config. */
+export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024
+
+const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })
+
+const Descriptor = Type.Object(
+  {
+    mediaType: Type.Optional(Type.String({ maxLength: 256 })),
+    digest: Digest,
+    size: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+    platform: Type.Optional(
+      Type.Object(
+        { architecture: Type.String(), os: Type.String(), variant: Type.Optional(Type.String()) },
+        { additionalProperties: true }
+      )
+    )
+  },
+  { additionalProperties: true }
+)
+
+const ManifestSchema = Type.Object(
+  { config: Descriptor, layers: Type.Array(Descriptor, { minItems: 1, maxItems: 256 }) },
+  { additionalProperties: true }
+)
+
+const IndexSchema = Type.Object(
+  { manifests: Type.Array(Descriptor, { minItems: 1, maxItems: 1024 }) },
+  { additionalProperties: true }
+)
+
+const ConfigSchema = Type.Object(
+  {
+    architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
+    os: Type.String({ maxLength: 32 }),
+    rootfs: Type.Object(
+      { diff_ids: Type.Array(Digest, { minItems: 1, maxItems: 256 }) },
+      { additionalProperties: true }
+    ),
+    /** what it says of its containers */
+    config: Type.Optional(Type.Unknown())
+  },
+  { additionalProperties: true }
+)
+
+export type ManifestDocument = Static<typeof ManifestSchema>
+
+type IndexDocument = Static<typeof IndexSchema>
+
+type ConfigDocument = Omit<Static<typeof ConfigSchema>, 'config'>
+
+type Document =
+  | { readonly kind: 'manifest'; readonly manifest: ManifestDocument }
+  | { readonly kind: 'index'; readonly index: IndexDocument }
+
+/** Reads an OCI or Docker manifest, or an index of several. Throws NS_E_IMAGE. */
+export function parseDocument(bytes: Uint8Array, what: string): Document {
+  const value = parseJson(bytes, what)
+  if (Value.Check(IndexSchema, value)) return { kind: 'index', index: { manifests: value.manifests.map(usedOf) } }
+  if (Value.Check(ManifestSchema, value))
+    return { kind: 'manifest', manifest: { config: usedOf(value.config), layers: value.layers.map(usedOf) } }
+  throw new NightshiftError(
+    'NS_E_IMAGE',
+    `${what} is not an image manifest this version knows (OCI, or Docker schema 2)`
+  )
+}
+
+/** What is kept while the image comes. Other fields could take 20 times the size of their document in memory. */
+function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
+  return {
+    digest,
+    size,
+    ...(platform === undefined ? {} : { platform: { architecture: platform.architecture, os: platform.os } })
+  }
+}
+
+/** Variables, labels and volumes of an image. Nodes keep them in memory, and give them to each container. */
+const MOST_SETTINGS = 2000
+/** What an image says of its containers, as JSON. */
+const SETTINGS_CHARS = 512 * 1024
+
+function hasFewSettings(config: unknown): boolean {
+  if (typeof config !== 'object' || config === null) return true
+  if (isTooDeep(config) || JSON.stringify(config).length > SETTINGS_CHARS) return false
+  const { Env, Labels, Volumes } = config as { Env?: unknown; Labels?: unknown; Volumes?: unknown }
+  return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= MOST_SETTINGS
+}
+
+/** Reads an image's config. Throws NS_E_IMAGE, also when the image is not for Linux. */
+export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
+  const value = parseJson(bytes, what)
+  if (!Value.Check(ConfigSchema, value))
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `the config of ${what} is malformed: ${Value.Errors(ConfigSchema, value).First()?.path ?? ''} ` +
+        (Value.Errors(ConfigSchema, value).First()?.message ?? '')
+    )
+  if (value.os !== 'linux')
+    throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)
+  if (!hasFewSettings(value.config))
+    throw new NightshiftError('NS_E_IMAGE', `${what} has variables, labels and volumes without end`)
+  // nothing else, as of a manifest
+  return { architecture: value.architecture, os: value.os, rootfs: { diff_ids: value.rootfs.diff_ids } }
+}
+
+/** The digest of the manifest for an architecture; undefined when the index has none. */
+export function manifestFor(index: IndexDocument, architecture: string): string | undefined {
+  return index.manifests.find(({ platform }) => platform?.os === 'linux' && platform.architecture === architecture)
+    ?.digest
+}
+
+function parseJson(bytes: Uint8Array, what: string): unknown {
+  if (bytes.byteLength > MAX_DOCUMENT_BYTES)
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `a document of ${what} has ${bytes.byteLength} bytes, ${MAX_DOCUMENT_BYTES} are allowed`
+    )
+  try {
+    return JSON.parse(Buffer.from(bytes).toString('utf8')) as unknown
+  } catch (error) {
+    throw new NightshiftError('NS_E_IMAGE', `a document of ${what} is not JSON`, { cause: error })
+  }
+}

@@ -1,0 +1,145 @@
+import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { NightshiftError } from '../../../model/errors.ts'
+import { runOrThrow, runTool } from './programs.ts'
+
+/** A package that apt chose, with everything that pins it. */
+interface DebianPackage {
+  readonly name: string
+  readonly version: string
+  /** packed */
+  readonly size: number
+}
+
+/** What a step of a build tells the person who waits. */
+export type Tell = (text: string, progress?: { readonly done: number; readonly total: number }) => void
+
+interface AptOptions {
+  /** for lists of packages that the system lacks; the system itself is never changed */
+  readonly cacheDir: string
+  readonly signal: AbortSignal
+  readonly tell: Tell
+}
+
+/** Packages that only matter where packages are installed by their own scripts. */
+const LEFT_OUT = /^(dpkg|debconf|cdebconf|init-system-helpers|perl-base|tar|libgl1-mesa-dri|libllvm.*)$/
+
+/** Lists of packages that are older name versions that are gone, milliseconds. */
+const FRESH_MS = 24 * 3600 * 1000
+const SYSTEM_LISTS = '/var/lib/apt/lists'
+
+/** Gets packages of this machine's Debian or Ubuntu, without root and without installing them. */
+export class Apt {
+  readonly #options: AptOptions
+  #lists: readonly string[] = []
+
+  constructor(options: AptOptions) {
+    this.#options = options
+  }
+
+  /**
+   * Unpacks packages below `root`, with those that they need on an empty system. Their own scripts do not run.
+   * @param alone without what they need
+   * @throws NS_E_IMAGE when one is unknown
+   */
+  async unpack(names: readonly string[], root: string, { alone = false } = {}): Promise<void> {
+    const debs = `${root}.debs`
+    await mkdir(root, { recursive: true })
+    const get = async (): Promise<void> => {
+      const chosen = await this.#choose(names)
+      await rm(debs, { recursive: true, force: true })
+      await mkdir(debs)
+      await this.#download(alone ? chosen.filter(({ name }) => names.includes(name)) : chosen, debs)
+    }
+    try {
+      await get()
+    } catch (error) {
+      if (this.#options.signal.aborted || this.#lists.length > 0 || (await areFresh(SYSTEM_LISTS))) throw error
+      await this.#readLists()
+      await get()
+    }
+    const files = (await readdir(debs)).sort()
+    this.#options.tell(`unpacking ${files.length} Debian packages`)
+    for (const name of files)
+      await runOrThrow('dpkg-deb', ['-x', join(debs, name), root], {
+        signal: this.#options.signal,
+        what: `unpacking ${name}`
+      })
+    await rm(debs, { recursive: true })
+  }
+
+  async #choose(names: readonly string[]): Promise<readonly DebianPackage[]> {
+    const { cacheDir, signal } = this.#options
+    const status = join(cacheDir, 'apt', 'empty-status')
+    // by the umask, a group could put a link in the place of that file
+    await mkdir(join(cacheDir, 'apt'), { recursive: true, mode: 0o700 })
+    await writeFile(status, '')
+    const { code, stdout, tail } = await runTool(
+      'apt-get',
+      [
+        ...this.#lists,
+        ...['-o', `Dir::State::status=${status}`, '-o', 'APT::Install-Recommends=false', '-o', 'Debug::NoLocking=1'],
+        ...['-o', 'Dir::Cache::archives=/nonexistent', '--print-uris', '-qq', 'install', ...names]
+      ],
+      { signal }
+    )
+    if (code !== 0)
+      throw new NightshiftError('NS_E_IMAGE', `apt cannot get ${names.join(', ')}:\n${tail}`, {
+        remedy: 'correct the names; "apt-cache search WORD" finds packages'
+      })
+    return [...stdout.matchAll(/^'\S+' (\S+?)_(\S+?)_\S+\.deb (\d+)/gm)]
+      .map(([, name = '', version = '', size]) => ({ name, version: decodeURIComponent(version), size: Number(size) }))
+      .filter(({ name }) => !LEFT_OUT.test(name))
+      .sort((a, b) => (a.name < b.name ? -1 : 1))
+  }
+
+  async #download(packages: readonly DebianPackage[], dir: string): Promise<void> {
+    const { signal, tell } = this.#options
+    const total = packages.reduce((sum, { size }) => sum + size, 0)
+    const text = `getting ${packages.length} Debian packages`
+    tell(text, { done: 0, total })
+    const timer = setInterval(() => {
+      void folderBytes(dir).then(done => tell(text, { done, total }))
+    }, 1000)
+    try {
+      await runOrThrow(
+        'apt-get',
+        [
+          ...this.#lists,
+          ...['-o', 'APT::Sandbox::User=', '-qq', 'download'],
+          ...packages.map(({ name, version }) => `${name}=${version}`)
+        ],
+        { signal, cwd: dir, what: 'getting Debian packages' }
+      )
+    } finally {
+      clearInterval(timer)
+    }
+  }
+
+  /** A fresh machine has no lists, and only root could get them for all. */
+  async #readLists(): Promise<void> {
+    const { cacheDir, signal, tell } = this.#options
+    tell('reading the lists of Debian packages')
+    const dir = join(cacheDir, 'apt')
+    await mkdir(join(dir, 'lists', 'partial'), { recursive: true })
+    await mkdir(join(dir, 'archives', 'partial'), { recursive: true })
+    this.#lists = [
+      ...['-o', `Dir::State::lists=${join(dir, 'lists')}`, '-o', `Dir::Cache=${dir}`],
+      ...['-o', 'APT::Sandbox::User=', '-o', 'Dir::Log=/nonexistent']
+    ]
+    if (await areFresh(join(dir, 'lists'))) return
+    await runOrThrow('apt-get', [...this.#lists, 'update', '-qq'], { signal, what: 'reading the lists of packages' })
+  }
+}
+
+async function areFresh(lists: string): Promise<boolean> {
+  const files = (await readdir(lists).catch(() => [])).filter(name => name.includes('_Packages'))
+  const { ctimeMs } = files[0] === undefined ? { ctimeMs: 0 } : await stat(join(lists, files[0]))
+  return Date.now() - ctimeMs < FRESH_MS
+}
+
+async function folderBytes(dir: string): Promise<number> {
+  const names = await readdir(dir).catch(() => [])
+  const sizes = await Promise.all(names.map(async name => (await stat(join(dir, name)).catch(() => undefined))?.size))
+  return sizes.reduce((sum: number, size) => sum + (size ?? 0), 0)
+}

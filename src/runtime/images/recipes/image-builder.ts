@@ -1,0 +1,316 @@
+import { spawn } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Transform } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { createGzip } from 'node:zlib'
+import { NightshiftError } from '../../../model/errors.ts'
+import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../../../model/machine.ts'
+import { workFolder } from '../../../fs/work-folder.ts'
+import { packArchive } from '../archive.ts'
+import { formatReference, parseReference } from '../references.ts'
+import { Apt, type Tell } from './debian.ts'
+import { folderState, MODEL_VARIABLES, placeModel } from './models.ts'
+import { installNpm } from './npm.ts'
+import { placePackageFiles } from './package-files.ts'
+import { runOrThrow } from './programs.ts'
+import { RootPython } from './python.ts'
+import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
+import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
+
+interface BuilderOptions {
+  /** everything here can be made again; all commands of a user share it */
+  readonly cacheDir: string
+  readonly signal: AbortSignal
+  readonly tell: Tell
+}
+
+/** An image that was made here. */
+export interface BuiltImage {
+  /** hex hash of its config, which names its whole content */
+  readonly id: string
+  /** packed */
+  readonly bytes: number
+  /** the image in the form of `docker save` */
+  readonly archive: (name: string, signal: AbortSignal) => AsyncIterable<Uint8Array>
+}
+
+interface Layer extends ImagePart {
+  /** hash of the unpacked layer, as image configs name it */
+  readonly diffId: string
+}
+
+/** A part of an image, and how it is made. */
+interface Step {
+  /** hash of all that goes into it */
+  readonly key: string
+  readonly make: (root: string) => Promise<void>
+}
+
+const SHELL = ['busybox-static']
+/** Python, and what compiled packages expect to find beside it. */
+const PYTHON = ['python3', 'libstdc++6', 'libgomp1']
+const PIP = ['python3-pip', 'python3-setuptools', 'python3-wheel']
+/** Such requirements mean other packages in each folder: a stranger's would get the user's without a question. */
+const NAMES_FILES = /^[ \t]*(-[rcf]|--(requirem|con|find))/m
+
+/**
+ * Makes container images out of packages, without a container engine and without root. Each part of a recipe becomes a
+ * layer, which is kept under the hash of all that went into it: images with the same parts share them.
+ */
+export class ImageBuilder {
+  readonly #options: BuilderOptions
+  readonly #dir: string
+  readonly #apt: Apt
+  #python: Promise<RootPython> | undefined
+
+  constructor(options: BuilderOptions) {
+    this.#options = options
+    this.#dir = join(options.cacheDir, 'images')
+    this.#apt = new Apt(options)
+  }
+
+  /**
+   * The image of a recipe; a second call finds all its layers. Throws NS_E_IMAGE.
+   * @param beforeMaking called where one is missing: what `isBuilt` said ends with any change to the files of a model
+   */
+  async build(recipe: Recipe, beforeMaking?: () => Promise<void>): Promise<BuiltImage> {
+    const steps = await this.#steps(recipe)
+    if (!(await this.#areMade(steps))) await beforeMaking?.()
+    const layers: (Layer & { readonly key: string })[] = []
+    for (const step of steps) layers.push({ key: step.key, ...(await this.#layer(step)) })
+    const config = Buffer.from(
+      JSON.stringify({
+        architecture: imageArchitecture(),
+        os: 'linux',
+        config: {
+          Env: [
+            'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin',
+            ...(recipe.models.length === 0 ? [] : MODEL_VARIABLES)
+          ]
+        },
+        rootfs: { type: 'layers', diff_ids: layers.map(layer => `sha256:${layer.diffId}`) }
+      })
+    )
+    const id = createHash('sha256').update(config).digest('hex')
+    const image: Image = {
+      reference: '',
+      config: { sha256: id, size: config.length },
+      layers: layers.map(({ sha256, size }) => ({ sha256, size })),
+      architecture: imageArchitecture()
+    }
+    return {
+      id,
+      bytes: imageBytes(image),
+      archive: (name, signal) =>
+        packArchive(image, formatReference(parseReference(name)), {
+          config,
+          layer: (_, i) => createReadStream(this.#archiveOf(layers[i]?.key ?? '')),
+          signal
+        }).stream as unknown as AsyncIterable<Uint8Array>
+    }
+  }
+
+  /** Whether `build` would have nothing to make. */
+  async isBuilt(recipe: Recipe): Promise<boolean> {
+    return await this.#areMade(await this.#steps(recipe))
+  }
+
+  async #areMade(steps: readonly Step[]): Promise<boolean> {
+    for (const { key } of steps) if ((await this.#madeLayer(key)) === undefined) return false
+    return true
+  }
+
+  /** Puts files out of packages into a folder. */
+  async placeFiles(files: readonly PackageFile[], target: string): Promise<void> {
+    const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython() }
+    await this.#making(async work => await placePackageFiles(files, target, work, sources))
+  }
+
+  async #steps({ debian, python, npm, files, models, script, texts, dir }: Recipe): Promise<readonly Step[]> {
+    const system = await systemName()
+    const packages = [...new Set([...SHELL, ...(python === undefined ? [] : PYTHON), ...debian])].sort()
+    const steps: Step[] = [
+      {
+        key: keyOf('debian', ROOT_LAYOUT_VERSION, system, packages),
+        make: async root => {
+          await this.#apt.unpack(packages, root)
+          await finishRoot(root, this.#options.signal)
+        }
+      }
+    ]
+    if (python !== undefined)
+      steps.push({
+        key: keyOf('python', system, texts[python], ...(NAMES_FILES.test(texts[python] ?? '') ? [dir] : [])),
+        make: async root => await (await this.#ownPython()).install(join(dir, python), root, this.#options)
+      })
+    if (npm.length > 0)
+      steps.push({ key: keyOf('npm', system, npm), make: async root => await installNpm(npm, root, this.#options) })
+    const placed = await Promise.all(
+      models.map(async model => ({
+        key: keyOf('model', model, await folderState(model, dir)),
+        make: async (root: string) => await placeModel(model, dir, root, this.#options)
+      }))
+    )
+    // a script may put something else in the place of a model, which then must not stay in a layer of its own
+    if (script === undefined) steps.push(...placed)
+    if (files.length > 0 || script !== undefined)
+      steps.push({
+        key: keyOf(
+          'files',
+          system,
+          files,
+          ...(script === undefined ? [] : [script, texts, placed.map(({ key }) => key)])
+        ),
+        make: async root => {
+          await this.placeFiles(files, root)
+          if (script === undefined) return
+          for (const step of placed) await this.#unpackLayer(step, root)
+          await this.#runScript({ dir, ...script }, root)
+        }
+      })
+    return steps
+  }
+
+  async #runScript(
+    { dir, run, python }: { readonly dir: string; readonly run: string; readonly python?: string },
+    root: string
+  ): Promise<void> {
+    const { signal, tell } = this.#options
+    const own = await this.#ownPython()
+    const packages = `${root}.script`
+    if (python !== undefined) await own.install(join(dir, python), packages, this.#options)
+    tell(`running ${run}`)
+    await own.run([join(dir, run)], { signal, what: `running ${run}`, cwd: root, packages })
+  }
+
+  /** Python and pip for the work of this class, of the same version as in the images. */
+  async #ownPython(): Promise<RootPython> {
+    return await (this.#python ??= (async () => {
+      const place = join(this.#dir, `pip-${keyOf(await systemName(), PYTHON, PIP)}`)
+      if ((await stat(place).catch(() => undefined)) === undefined)
+        await this.#making(async work => {
+          const root = join(work, 'root')
+          await this.#apt.unpack([...PYTHON, ...PIP], root)
+          await moveUnlessThere(root, place)
+        })
+      return await RootPython.open(place)
+    })())
+  }
+
+  async #layer(step: Step): Promise<Layer> {
+    const made = await this.#madeLayer(step.key)
+    if (made !== undefined) return made
+    return await this.#making(async work => {
+      const root = join(work, 'root')
+      await mkdir(root)
+      await step.make(root)
+      const packed = join(work, 'layer.tar.gz')
+      const layer = await packLayer(root, packed, this.#options)
+      await rename(packed, this.#archiveOf(step.key))
+      await writeFile(join(work, 'layer.json'), JSON.stringify(layer))
+      await rename(join(work, 'layer.json'), this.#recordOf(step.key))
+      return layer
+    })
+  }
+
+  /** A kept layer in a root folder: models need not come again when only a script changes. */
+  async #unpackLayer(step: Step, root: string): Promise<void> {
+    await this.#layer(step)
+    await runOrThrow('tar', ['-C', root, '-xzf', this.#archiveOf(step.key)], {
+      signal: this.#options.signal,
+      what: 'unpacking a model'
+    })
+  }
+
+  async #madeLayer(key: string): Promise<Layer | undefined> {
+    const text = await readFile(this.#recordOf(key), 'utf8').catch(() => undefined)
+    return text === undefined ? undefined : (JSON.parse(text) as Layer)
+  }
+
+  #recordOf(key: string): string {
+    return join(this.#dir, `${key}.json`)
+  }
+
+  #archiveOf(key: string): string {
+    return join(this.#dir, `${key}.tar.gz`)
+  }
+
+  async #making<T>(work: (dir: string) => Promise<T>): Promise<T> {
+    const dir = await workFolder(join(this.#dir, 'unfinished'))
+    try {
+      return await work(dir)
+    } finally {
+      await rm(dir, { recursive: true, force: true })
+    }
+  }
+}
+
+/** Packs a folder so that equal files give equal bytes. */
+async function packLayer(root: string, file: string, { signal, tell }: BuilderOptions): Promise<Layer> {
+  const total = Number.parseInt(await runOrThrow('du', ['-sb', root], { signal, what: 'measuring a layer' }))
+  let done = 0
+  const progress = (): void => {
+    // the archive is a little larger than the files in it
+    tell('packing', { done: Math.min(done, total), total })
+  }
+  progress()
+  const timer = setInterval(progress, 1000)
+  const tar = spawn(
+    'tar',
+    [
+      ...['--sort=name', '--mtime=@0', '--owner=0', '--group=0', '--numeric-owner', '--mode=a+rX,u+w,ug-s'],
+      ...['--format=gnu', '-C', root, '-cf', '-', '.']
+    ],
+    { stdio: ['ignore', 'pipe', 'inherit'] }
+  )
+  const ended = once(tar, 'close') as Promise<[number | null]>
+  const [plain, packed] = [createHash('sha256'), createHash('sha256')]
+  let size = 0
+  await pipeline(
+    tar.stdout,
+    passing(bytes => {
+      plain.update(bytes)
+      done += bytes.length
+    }),
+    // stronger compression costs more time than it saves on the way to the workers of one house
+    createGzip({ level: 1 }),
+    passing(bytes => {
+      packed.update(bytes)
+      size += bytes.length
+    }),
+    createWriteStream(file),
+    { signal }
+  ).finally(() => clearInterval(timer))
+  const [code] = await ended
+  if (code !== 0) throw new NightshiftError('NS_E_IMAGE', `tar ended with ${String(code)} while it packed a layer`)
+  return { sha256: packed.digest('hex'), size, diffId: plain.digest('hex') }
+}
+
+function passing(look: (bytes: Buffer) => void): Transform {
+  return new Transform({
+    transform(bytes: Buffer, _, next) {
+      look(bytes)
+      next(null, bytes)
+    }
+  })
+}
+
+/** Another process may have made the same meanwhile. */
+async function moveUnlessThere(from: string, to: string): Promise<void> {
+  try {
+    await rename(from, to)
+  } catch (error) {
+    if (!['ENOTEMPTY', 'EEXIST'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+  }
+}
+
+/** Packages of one release and architecture fit together, those of others are other packages. */
+async function systemName(): Promise<string> {
+  const text = await readFile('/etc/os-release', 'utf8').catch(() => '')
+  const [id, version] = ['ID', 'VERSION_ID'].map(name => new RegExp(`^${name}="?([^"\n]*)`, 'm').exec(text)?.[1] ?? '')
+  return `${id ?? ''} ${version ?? ''} ${process.arch}`
+}

@@ -1,0 +1,248 @@
+import { createHash } from 'node:crypto'
+import { createWriteStream } from 'node:fs'
+import { mkdir, readFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { rootCertificates } from 'node:tls'
+import { Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
+import picomatch from 'picomatch'
+import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } from 'undici'
+import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { checkRelativePath } from '../../../model/paths.ts'
+import type { Tell } from './debian.ts'
+
+/** A file of a model. */
+interface HubFile {
+  readonly url: string
+  readonly path: string
+  readonly size: number
+  /** hex: SHA-256, or for small files that of git */
+  readonly hash: string
+}
+
+/** Weights in formats other than safetensors: the same numbers again, for other programs. */
+const OTHER_WEIGHTS = /\.(bin|h5|msgpack|ot|pt|pth|ckpt|onnx|onnx_data|tflite)$|^(onnx|openvino|coreml)\//
+
+/** Longest description of a model, bytes. */
+const MAX_ABOUT_BYTES = 16 * 1024 * 1024
+const MAX_REDIRECTS = 5
+/** Longest silence of the hub, seconds. */
+const SILENCE_S = 60
+/** What timers can count, seconds. */
+const MAX_SILENCE_S = 86_400
+/** Where companies and systems keep the certificates that they trust. */
+const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
+
+/**
+ * Gets models from Hugging Face's hub, or from one that speaks as it does. It obeys the variables that people set for
+ * Hugging Face's own programs: HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE, HF_HUB_DOWNLOAD_TIMEOUT, and those of proxies and
+ * certificates.
+ */
+export class ModelHub {
+  readonly #url: string
+  readonly #signal: AbortSignal
+  readonly #tell: Tell
+  #dispatcher: Promise<Dispatcher> | undefined
+
+  constructor({ signal, tell }: { readonly signal: AbortSignal; readonly tell: Tell }) {
+    this.#url = (process.env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/+$/, '')
+    this.#signal = signal
+    this.#tell = tell
+  }
+
+  /**
+   * Gets files of a model, each checked by its hash.
+   * @param name OWNER/NAME, perhaps with @REVISION
+   * @param patterns which files; without them all, but weights in one format only
+   * @returns the commit that the revision stands for
+   * @throws NS_E_UNREACHABLE, NS_E_IMAGE
+   */
+  async fetch(name: string, patterns: readonly string[] | undefined, dir: string): Promise<string> {
+    const [model = '', revision = 'main'] = name.split('@')
+    this.#tell(`looking up the model ${name}`)
+    const { commit, paths } = await this.#about(model, revision)
+    const files = await Promise.all(
+      chosen(paths, patterns, name).map(
+        async path => await this.#file(`${this.#url}/${model}/resolve/${commit}/`, path)
+      )
+    )
+    const total = files.reduce((sum, { size }) => sum + size, 0)
+    let done = 0
+    for (const file of files)
+      await this.#download(file, dir, bytes => {
+        done += bytes
+        this.#tell(`getting the model ${name}`, { done, total })
+      })
+    return commit
+  }
+
+  async #about(model: string, revision: string): Promise<{ commit: string; paths: readonly string[] }> {
+    const url = `${this.#url}/api/models/${model}/revision/${encodeURIComponent(revision)}`
+    const response = await this.#ask(url)
+    const parts: Uint8Array[] = []
+    let size = 0
+    try {
+      for await (const part of bodyOf(response)) {
+        size += part.length
+        if (size > MAX_ABOUT_BYTES) throw this.#nonsense(url)
+        parts.push(part)
+      }
+      const about: unknown = JSON.parse(Buffer.concat(parts).toString('utf8'))
+      if (!Value.Check(AboutSchema, about)) throw this.#nonsense(url)
+      return { commit: about.sha, paths: about.siblings.map(({ rfilename }) => checkRelativePath(rfilename)) }
+    } catch (error) {
+      throw error instanceof SyntaxError ? this.#nonsense(url) : this.#explained(error)
+    }
+  }
+
+  /**
+   * Size and hash of a file. The redirect to a large file states both. The redirect to a file kept in git states only
+   * the hash, and its Content-Length is that of the redirect's own body.
+   */
+  async #file(base: string, path: string): Promise<HubFile> {
+    const url = base + path.split('/').map(encodeURIComponent).join('/')
+    let response = await this.#ask(url, 'HEAD')
+    let linkedEtag = response.headers.get('x-linked-etag')
+    for (let left = MAX_REDIRECTS; !response.ok && !response.headers.has('x-linked-size'); left--) {
+      const next = response.headers.get('location')
+      if (next === null || left === 0) throw this.#nonsense(url)
+      response = await this.#ask(new URL(next, response.url || url).href, 'HEAD')
+      linkedEtag ??= response.headers.get('x-linked-etag')
+    }
+    const { headers } = response
+    const [hash] = /[0-9a-f]{40,64}/.exec(linkedEtag ?? headers.get('etag') ?? '') ?? []
+    const size = Number(headers.get('x-linked-size') ?? headers.get('content-length') ?? Number.NaN)
+    if (hash === undefined || !Number.isSafeInteger(size)) throw this.#nonsense(url)
+    return { url, path, size, hash }
+  }
+
+  async #download({ url, path, size, hash }: HubFile, dir: string, count: (bytes: number) => void): Promise<void> {
+    const response = await this.#ask(url)
+    const target = join(dir, path)
+    // small files have the hash that git gives them
+    const hasher = hash.length === 40 ? createHash('sha1').update(`blob ${size}\0`) : createHash('sha256')
+    let seen = 0
+    await mkdir(dirname(target), { recursive: true })
+    try {
+      await pipeline(
+        bodyOf(response),
+        async function* (parts: AsyncIterable<Uint8Array>) {
+          for await (const part of parts) {
+            seen += part.length
+            if (seen > size) break
+            hasher.update(part)
+            count(part.length)
+            yield part
+          }
+        },
+        createWriteStream(target),
+        { signal: this.#signal }
+      )
+    } catch (error) {
+      throw this.#explained(error)
+    }
+    if (seen !== size || hasher.digest('hex') !== hash)
+      throw new NightshiftError('NS_E_IMAGE', `${url} is not the file that the hub has a hash of`, {
+        remedy: 'try again; if it stays so, the hub or something on the way to it is broken'
+      })
+  }
+
+  async #ask(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<Response> {
+    if (/^(1|on|yes|true)$/i.test(process.env['HF_HUB_OFFLINE'] ?? ''))
+      throw new NightshiftError('NS_E_UNREACHABLE', 'HF_HUB_OFFLINE is set, so no model is fetched', {
+        remedy: FOLDER_REMEDY
+      })
+    const token = process.env['HF_TOKEN'] ?? ''
+    let response: Response
+    try {
+      response = await fetch(url, {
+        dispatcher: await (this.#dispatcher ??= dispatcher()),
+        method,
+        redirect: method === 'HEAD' ? 'manual' : 'follow',
+        headers: {
+          'accept-encoding': 'identity',
+          ...(token === '' || !url.startsWith(`${this.#url}/`) ? {} : { authorization: `Bearer ${token}` })
+        },
+        signal: this.#signal
+      })
+    } catch (error) {
+      throw this.#explained(error)
+    }
+    if (response.status < 400) return response
+    await response.body?.cancel()
+    const { status, headers } = response
+    const why = (headers.get('x-error-message') ?? '').slice(0, 300)
+    if (status >= 500 || status === 429)
+      throw new NightshiftError('NS_E_UNREACHABLE', `the model hub answered ${url} with status ${status}: ${why}`, {
+        remedy: 'try again later'
+      })
+    throw new NightshiftError('NS_E_IMAGE', `the model hub does not give ${url}: ${why || `status ${status}`}`, {
+      remedy: 'check the name; for a model that asks for consent, give it on its page and set HF_TOKEN'
+    })
+  }
+
+  #explained(error: unknown): unknown {
+    this.#signal.throwIfAborted()
+    if (error instanceof NightshiftError) return error
+    const cause = (error as { cause?: unknown }).cause ?? error
+    return new NightshiftError('NS_E_UNREACHABLE', `${this.#url} cannot be reached: ${errorMessage(cause)}`, {
+      remedy: `check the connection, or name another hub with HF_ENDPOINT; ${FOLDER_REMEDY}`,
+      cause: error
+    })
+  }
+
+  #nonsense(url: string): NightshiftError {
+    return new NightshiftError('NS_E_UNREACHABLE', `${url} does not answer as a model hub does`, {
+      remedy: 'check HF_ENDPOINT'
+    })
+  }
+}
+
+const FOLDER_REMEDY = 'a model that is on this machine is named with "folder"'
+
+/** What the hub says of a model. */
+const AboutSchema = Type.Object({
+  sha: Type.String({ pattern: '^[0-9a-f]{40}$' }),
+  siblings: Type.Array(Type.Object({ rfilename: Type.String() }))
+})
+
+function chosen(all: readonly string[], patterns: readonly string[] | undefined, name: string): readonly string[] {
+  if (patterns === undefined) {
+    const hasSafe = all.some(path => path.endsWith('.safetensors'))
+    return all.filter(path => !path.startsWith('.') && !(hasSafe && OTHER_WEIGHTS.test(path)))
+  }
+  for (const pattern of patterns)
+    if (!all.some(path => picomatch.isMatch(path, pattern)))
+      throw new NightshiftError('NS_E_IMAGE', `the model ${name} has no file ${pattern}`, {
+        remedy: `it has ${all.slice(0, 20).join(', ')}`
+      })
+  return all.filter(path => picomatch.isMatch(path, [...patterns]))
+}
+
+/** Goes on where a connection broke, and through the proxy that the environment names. */
+async function dispatcher(): Promise<Dispatcher> {
+  const wanted = Number(process.env['HF_HUB_DOWNLOAD_TIMEOUT'] ?? SILENCE_S)
+  const silenceMs = Math.min(wanted > 0 ? wanted : SILENCE_S, MAX_SILENCE_S) * 1000
+  const ca = await certificates()
+  return new RetryAgent(
+    new EnvHttpProxyAgent({
+      ...{ headersTimeout: silenceMs, bodyTimeout: silenceMs },
+      ...{ connect: { ca }, requestTls: { ca }, proxyTls: { ca } }
+    }),
+    { errorCodes: ['ECONNRESET', 'EPIPE', 'ENETDOWN', 'ENETUNREACH', 'EHOSTDOWN', 'EHOSTUNREACH', 'UND_ERR_SOCKET'] }
+  )
+}
+
+/** Those that Node brings, those of the system, and those that the user named. */
+async function certificates(): Promise<string[]> {
+  const files = [process.env['SSL_CERT_FILE'], process.env['NODE_EXTRA_CA_CERTS'], SYSTEM_CERTIFICATES]
+  const texts = [...new Set(files)].map(async file =>
+    file === undefined ? '' : await readFile(file, 'utf8').catch(() => '')
+  )
+  return [...rootCertificates, ...(await Promise.all(texts)).filter(text => text !== '')]
+}
+
+function bodyOf(response: Response): AsyncIterable<Uint8Array> {
+  return response.body as unknown as AsyncIterable<Uint8Array>
+}

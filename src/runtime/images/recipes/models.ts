@@ -1,0 +1,98 @@
+import { chmod, mkdir, readdir, realpath, stat, symlink, writeFile } from 'node:fs/promises'
+import { dirname, join, relative, resolve } from 'node:path'
+import picomatch from 'picomatch'
+import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { isHidden } from '../../../model/paths.ts'
+import { ledByLink, placeBehindLink } from '../../../fs/folder-files.ts'
+import { checkHardLinks } from '../../../fs/hard-links.ts'
+import { fileBytes, folderContains } from '../../../fs/other-users.ts'
+import type { Tell } from './debian.ts'
+import { ModelHub } from './model-hub.ts'
+import type { ModelPart } from './recipe.ts'
+
+/** Where models lie in an image: each in the folder OWNER/NAME. */
+const MODELS = 'models'
+
+/** Lets Hugging Face's libraries find models there by name, and keeps them from asking the hub. */
+export const MODEL_VARIABLES = [`HF_HUB_CACHE=/${MODELS}`, 'HF_HUB_OFFLINE=1'] as const
+
+/** Puts a model into a root folder, where apps find it by path and by name. */
+export async function placeModel(
+  { name, files, folder }: ModelPart,
+  dir: string,
+  root: string,
+  options: { readonly signal: AbortSignal; readonly tell: Tell }
+): Promise<void> {
+  const [model = ''] = name.split('@')
+  const target = join(root, MODELS, model)
+  await mkdir(target, { recursive: true })
+  let revision = 'folder'
+  if (folder === undefined) revision = await new ModelHub(options).fetch(name, files, target)
+  else await copyModel(resolve(dir, folder), files, target)
+
+  // the form in which Hugging Face's libraries keep what they fetched
+  const kept = join(root, MODELS, `models--${model.replace('/', '--')}`)
+  await mkdir(join(kept, 'refs'), { recursive: true })
+  await mkdir(join(kept, 'snapshots'))
+  await writeFile(join(kept, 'refs/main'), revision)
+  await symlink(relative(join(kept, 'snapshots'), target), join(kept, 'snapshots', revision))
+}
+
+/** Changes with the files of a model's folder. Undefined for a model of the hub, of which the first answer is kept. */
+export async function folderState({ folder, files }: ModelPart, dir: string): Promise<unknown> {
+  if (folder === undefined) return undefined
+  const place = resolve(dir, folder)
+  return await Promise.all(
+    (await modelFiles(place, files)).map(async path => {
+      const { size, mtimeMs } = await stat(join(place, path))
+      return [path, size, mtimeMs]
+    })
+  )
+}
+
+async function copyModel(from: string, files: readonly string[] | undefined, to: string): Promise<void> {
+  for (const path of await modelFiles(from, files)) {
+    await mkdir(dirname(join(to, path)), { recursive: true })
+    const mode = (await stat(join(from, path))).mode & 0o777
+    // models are often kept with a team, and all users of a coordinator can read its images
+    await writeFile(join(to, path), fileBytes(join(from, path), { highWaterMark: 1024 * 1024 }))
+    await chmod(join(to, path), mode)
+  }
+}
+
+async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Promise<readonly string[]> {
+  const wanted = picomatch([...patterns])
+  const paths = await readdir(dir, { recursive: true }).catch((cause: unknown) => {
+    throw new NightshiftError('NS_E_IMAGE', `the folder of a model cannot be read: ${errorMessage(cause)}`, {
+      remedy: 'correct "folder" in image.json; it begins in the folder of that file'
+    })
+  })
+  const found: string[] = []
+  for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
+  await checkLinks(dir, found)
+  await checkHardLinks(found.map(path => join(dir, path)))
+  if (found.length > 0) return found
+  throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
+    remedy: 'correct "folder" or "files" in image.json'
+  })
+}
+
+/**
+ * A link may have come with the model of a stranger, and workers get the image.
+ * @throws NS_E_PATH_UNSAFE where one leads away, or to something hidden
+ */
+async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
+  const away = await placeBehindLink(dir)
+  if (away !== undefined) throw ledByLink(dir, away)
+  const root = await realpath(dir)
+  // Hugging Face's libraries keep the content of their snapshots beside them
+  const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
+  for (const path of paths) {
+    const place = await realpath(join(root, path))
+    const isInside = folders.some(folder => folderContains(folder, place) && !isHidden(relative(folder, place)))
+    if (isInside || place === join(root, path)) continue
+    throw new NightshiftError('NS_E_PATH_UNSAFE', `${join(dir, path)} of a model leads to ${place} by a link`, {
+      remedy: 'remove the link; or, if all who get the image may have that file, put a copy in its place'
+    })
+  }
+}

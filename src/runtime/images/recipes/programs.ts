@@ -1,0 +1,88 @@
+import { spawn } from 'node:child_process'
+import { createInterface } from 'node:readline'
+import { NightshiftError } from '../../../model/errors.ts'
+
+interface ProgramOptions {
+  readonly signal: AbortSignal
+  readonly cwd?: string
+  readonly env?: Readonly<Record<string, string>>
+  /** hears every line that the program prints, as it comes */
+  readonly onLine?: (line: string) => void
+}
+
+interface Ended {
+  readonly code: number
+  readonly stdout: string
+  /** the last of what it printed on either stream */
+  readonly tail: string
+}
+
+const MOST_TEXT = 16 * 1024 * 1024
+const TAIL_LINES = 12
+
+/** From Node 22 on, npm runs the compiled code in /tmp/node-compile-cache, also where another user has put it there. */
+export const WITHOUT_COMPILE_CACHE = { NODE_DISABLE_COMPILE_CACHE: '1' }
+
+/**
+ * Runs a program of this machine to its end. It ends with this process, however that one ends.
+ * @throws NS_E_IMAGE when the program is missing; the reason of `signal` when that aborts
+ */
+export async function runTool(
+  program: string,
+  args: readonly string[],
+  { signal, cwd, env = {}, onLine }: ProgramOptions
+): Promise<Ended> {
+  signal.throwIfAborted()
+  const child = spawn('setpriv', ['--pdeathsig', 'KILL', program, ...args], {
+    ...(cwd === undefined ? {} : { cwd }),
+    env: { ...process.env, LC_ALL: 'C.UTF-8', ...WITHOUT_COMPILE_CACHE, ...env },
+    stdio: ['ignore', 'pipe', 'pipe']
+  })
+  const stop = (): void => {
+    child.kill('SIGTERM')
+  }
+  signal.addEventListener('abort', stop, { once: true })
+  const output: string[] = []
+  const tail: string[] = []
+  let size = 0
+  const hear = (line: string): void => {
+    onLine?.(line)
+    tail.push(line)
+    if (tail.length > TAIL_LINES) tail.shift()
+  }
+  createInterface({ input: child.stdout }).on('line', line => {
+    size += line.length
+    if (size <= MOST_TEXT) output.push(line)
+    hear(line)
+  })
+  createInterface({ input: child.stderr }).on('line', hear)
+  try {
+    const code = await new Promise<number>((resolve, reject) => {
+      child.once('error', reject)
+      child.once('close', (code: number | null) => resolve(code ?? 1))
+    })
+    signal.throwIfAborted()
+    return { code, stdout: output.join('\n'), tail: tail.join('\n') }
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+    throw new NightshiftError('NS_E_IMAGE', 'images can be made from packages on Debian and Ubuntu only', {
+      remedy: 'make the image there, or with a container engine, and bring it with "nightshift image import"',
+      cause: error
+    })
+  } finally {
+    signal.removeEventListener('abort', stop)
+  }
+}
+
+/** The same; throws NS_E_IMAGE with the end of what the program printed when it fails. */
+export async function runOrThrow(
+  program: string,
+  args: readonly string[],
+  options: ProgramOptions & { readonly what: string; readonly remedy?: string }
+): Promise<string> {
+  const { code, stdout, tail } = await runTool(program, args, options)
+  if (code === 0) return stdout
+  throw new NightshiftError('NS_E_IMAGE', `${options.what} failed:\n${tail}`, {
+    remedy: options.remedy ?? 'see what it printed; where the network was at fault, run the command again'
+  })
+}

@@ -1,0 +1,338 @@
+import { createHash } from 'node:crypto'
+import type { LookupAddress } from 'node:dns'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
+import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../../data/sources/network-guard.ts'
+import { turnToParse } from '../../util/breaks.ts'
+import { gather } from '../../util/byte-queue.ts'
+import { boundedDispatcher } from '../../util/http/http-client.ts'
+import { requireSpareFiles } from '../../util/open-files.ts'
+import { addressesOfName } from '../../util/http/name-lookup.ts'
+import { proxyFor, tunnelByEnvironment } from '../../util/http/proxy.ts'
+import { retryAfterMs } from '../../util/http/retry-after.ts'
+import { connectorInTurns } from '../../util/http/tls-turns.ts'
+import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
+import { formatReference, type ImageReference } from './references.ts'
+
+/** A login. It is never logged, and never stored with a job. */
+export interface Credentials {
+  readonly username: string
+  readonly token: string
+}
+
+const ACCEPT = [
+  'application/vnd.oci.image.index.v1+json',
+  'application/vnd.oci.image.manifest.v1+json',
+  'application/vnd.docker.distribution.manifest.list.v2+json',
+  'application/vnd.docker.distribution.manifest.v2+json'
+].join(', ')
+
+/** Longest wait for a registry's answer, milliseconds. */
+const ANSWER_MS = 20_000
+const MOST_REDIRECTS = 5
+/** A submission waits for its image, so a longer `Retry-After` fails at once. */
+const MAX_RETRY_AFTER_MS = 60_000
+const MAX_RETRIES = 3
+
+/**
+ * Reads images from one registry by the OCI distribution protocol. It logs in where the registry asks for it. Only a
+ * registry on this machine may use plain HTTP.
+ */
+export class RegistryClient {
+  readonly #base: string
+  readonly #host: string
+  readonly #credentials: Credentials | undefined
+  readonly #authorization = new Map<string, string>()
+  readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
+  readonly #dispatcher = boundedDispatcher({
+    keepAliveMaxTimeout: IDLE_MS,
+    connect: connectorInTurns({
+      autoSelectFamily: true,
+      tunnel: tunnelByEnvironment(),
+      lookup: (host, _options, done) => {
+        this.#addressesOf(host).then(
+          found => done(null, found),
+          (error: NodeJS.ErrnoException) => done(error, '')
+        )
+      }
+    })
+  })
+
+  constructor(registry: string, credentials?: Credentials) {
+    this.#host = registry
+    const host = registry === 'docker.io' ? 'registry-1.docker.io' : registry
+    this.#base = `${isLoopback(host) ? 'http' : 'https'}://${host}/v2/`
+    this.#credentials = credentials
+  }
+
+  /** Whether the registry is in this machine's own network. */
+  async isInner(): Promise<boolean> {
+    if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
+    // an unknown name leads nowhere, which is said when it is asked
+    return (await this.#ownAddresses().catch(() => [])).some(isInnerOne)
+  }
+
+  /** Such a name cannot be checked here, so it may be an inner one. */
+  async #isKnownOnlyToProxy(url: URL): Promise<boolean> {
+    return proxyFor(url) !== undefined && (await this.#addressesOf(url.hostname).catch(() => [])).length === 0
+  }
+
+  /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
+  async manifest({ repository }: ImageReference, which: string, signal: AbortSignal): Promise<Uint8Array> {
+    const response = await this.#get(repository, `${repository}/manifests/${which}`, signal)
+    const bytes = await readToParse(bodyOf(response, signal), signal)
+    const digest = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    if (which.startsWith('sha256:') && which !== digest)
+      throw new NightshiftError(
+        'NS_E_IMAGE',
+        `the registry ${this.#host} answered ${which} with a manifest of digest ${digest}, so it is broken or hostile`
+      )
+    return bytes
+  }
+
+  /** The manifest of an image for an architecture, or for another one when the image lacks it. */
+  async imageManifest(reference: ImageReference, architecture: string, signal: AbortSignal): Promise<ManifestDocument> {
+    const full = formatReference(reference)
+    let which = reference.digest ?? reference.tag ?? 'latest'
+    for (let depth = 0; depth < 3; depth++) {
+      const read = parseDocument(await this.manifest(reference, which, signal), full)
+      if (read.kind === 'manifest') return read.manifest
+      const chosen =
+        manifestFor(read.index, architecture) ?? manifestFor(read.index, 'amd64') ?? manifestFor(read.index, 'arm64')
+      if (chosen === undefined)
+        throw new NightshiftError('NS_E_IMAGE', `the image ${full} has no variant for Linux on ${architecture}`)
+      which = chosen
+    }
+    throw new NightshiftError('NS_E_IMAGE', `the index of the image ${full} is nested too deep`)
+  }
+
+  /** Fetches a blob. The caller must check its bytes. */
+  async blob({ repository }: ImageReference, digest: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    return bodyOf(await this.#get(repository, `${repository}/blobs/${digest}`, signal), signal)
+  }
+
+  async #get(repository: string, path: string, signal: AbortSignal): Promise<Response> {
+    let response = await this.#fetch(this.#base + path, this.#authorization.get(repository), signal)
+    if (response.status === 401) {
+      const challenge = response.headers.get('www-authenticate') ?? ''
+      await response.body?.cancel()
+      const authorization = await this.#authorize(challenge, repository, signal)
+      this.#authorization.set(repository, authorization)
+      response = await this.#fetch(this.#base + path, authorization, signal)
+    }
+    if (response.ok) return response
+    await response.body?.cancel()
+    throw this.#refusal(response.status, path)
+  }
+
+  #refusal(status: number, path: string): NightshiftError {
+    if (status === 401 || status === 403) {
+      return new NightshiftError(
+        'NS_E_IMAGE',
+        `the registry ${this.#host} refuses ${path}: ` +
+          (this.#credentials === undefined ? 'it wants a login' : 'the login is not accepted'),
+        { remedy: 'set "private_image": true, "username" and "token" in the block\'s platform_config' }
+      )
+    }
+    if (status === 429)
+      return new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} limits the rate of pulls (429)`, {
+        remedy:
+          'try again later; a login often raises the limit: "private_image", "username" and "token" in platform_config'
+      })
+    if (status === 404)
+      return new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} has no ${path}`, {
+        remedy: 'check the name and the tag'
+      })
+    return new NightshiftError(
+      'NS_E_UNREACHABLE',
+      `the registry ${this.#host} answered ${path} with status ${status}`,
+      { remedy: 'try again later' }
+    )
+  }
+
+  async #authorize(challenge: string, repository: string, signal: AbortSignal): Promise<string> {
+    const basic =
+      this.#credentials === undefined
+        ? undefined
+        : `Basic ${Buffer.from(`${this.#credentials.username}:${this.#credentials.token}`).toString('base64')}`
+    const scheme = challenge.split(' ')[0]?.toLowerCase()
+    if (scheme === 'basic') {
+      if (basic === undefined) throw this.#refusal(401, repository)
+      return basic
+    }
+    const fields = Object.fromEntries(
+      [...challenge.matchAll(/\b([a-z_]+)="([^"]*)"/gi)].map(([, name = '', value = '']) => [name.toLowerCase(), value])
+    )
+    const realm = fields['realm'] ?? ''
+    if (scheme !== 'bearer' || !URL.canParse(realm)) throw this.#refusal(401, repository)
+    const url = new URL(realm)
+    if (fields['service'] !== undefined) url.searchParams.set('service', fields['service'])
+    url.searchParams.set('scope', `repository:${repository}:pull`)
+    const response = await this.#fetch(url.href, basic, signal)
+    if (!response.ok) {
+      await response.body?.cancel()
+      throw this.#refusal(response.status === 404 ? 401 : response.status, repository)
+    }
+    const answer = await readToParse(bodyOf(response, signal), signal, 1024 * 1024)
+    const bearer = tokenOf(Buffer.from(answer).toString('utf8'))
+    if (bearer === undefined)
+      throw new NightshiftError('NS_E_UNREACHABLE', `the login service of ${this.#host} sent no token`)
+    return `Bearer ${bearer}`
+  }
+
+  async #fetch(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+    for (let retries = 0; ; retries++) {
+      const response = await this.#fetchOnce(url, authorization, signal)
+      const waitMs = response.status === 429 || response.status === 503 ? retryAfterMs(response.headers) : 0
+      if (waitMs === 0 || waitMs > MAX_RETRY_AFTER_MS || retries === MAX_RETRIES) return response
+      await response.body?.cancel()
+      await sleep(waitMs, undefined, { signal })
+    }
+  }
+
+  async #fetchOnce(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+    const slow = new AbortController()
+    const timer = setTimeout(() => slow.abort(), ANSWER_MS)
+    try {
+      return await this.#follow(url, authorization, AbortSignal.any([signal, slow.signal]))
+    } catch (error) {
+      signal.throwIfAborted()
+      if (error instanceof NightshiftError) throw error
+      const cause = (error as { cause?: unknown }).cause
+      if (cause instanceof NightshiftError) throw cause
+      throw new NightshiftError(
+        'NS_E_UNREACHABLE',
+        `the registry ${this.#host} cannot be reached: ` +
+          (slow.signal.aborted ? `no answer within ${ANSWER_MS / 1000} s` : errorMessage(cause ?? error)),
+        { remedy: 'check the name and the connection, or bring the image with "nightshift image import"' }
+      )
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+
+  /** Follows redirects by hand, because a registry must not choose what this machine asks. */
+  async #follow(start: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+    let url = new URL(start)
+    for (let left = MOST_REDIRECTS; left > 0; left--) {
+      if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
+      requireSpareFiles()
+      const isFirstHost = url.origin === new URL(start).origin
+      const response = await fetch(url, {
+        headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
+        redirect: 'manual',
+        // the types of browsers do not know it
+        ...({ dispatcher: this.#dispatcher } as object),
+        signal
+      })
+      if (response.status === 401 && !isFirstHost) {
+        // it would choose who is shown the login
+        await response.body?.cancel()
+        throw this.#refusal(401, new URL(start).pathname)
+      }
+      const location = response.headers.get('location')
+      if (response.status < 300 || response.status >= 400 || location === null) return response
+      await response.body?.cancel()
+      url = this.#target(location, url)
+    }
+    throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} redirects without end`)
+  }
+
+  /** An address such as `blob:https://host/` has the origin of that host, and is not there. */
+  #target(location: string, from: URL): URL {
+    const url = URL.canParse(location, from) ? new URL(location, from) : undefined
+    if (url?.protocol === 'https:' || url?.protocol === 'http:') return url
+    throw new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} redirects to what is no web address`)
+  }
+
+  /**
+   * Checks an address that a registry names: it must have TLS, or be on this machine as the registry is, and no
+   * registry may make this machine ask its own network but one that is part of it. A neighbour with a public address
+   * may be a stranger's, and leads only to others like it.
+   */
+  async #checkAddress(url: URL): Promise<void> {
+    if (isLoopback(this.#host) && isLoopback(url.host)) return
+    const isUnchecked = url.protocol === 'https:' && (await this.#isKnownOnlyToProxy(url))
+    if (isUnchecked && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return
+    const inner = (await this.#addressesOf(url.hostname)).filter(isInnerOne)
+    const own = inner.length === 0 ? [] : await this.#ownAddresses()
+    const mayLead = own.every(isInnerOne) && (!own.some(isNeighbour) || inner.every(isNeighbour))
+    if (url.protocol === 'https:' && mayLead) return
+    throw new NightshiftError(
+      'NS_E_IMAGE',
+      `the registry ${this.#host} leads to ${url.origin}, which is not a public address with TLS`,
+      { remedy: 'get the image from another registry, or bring it with "nightshift image import"' }
+    )
+  }
+
+  async #ownAddresses(): Promise<LookupAddress[]> {
+    return await this.#addressesOf(new URL(this.#base).hostname)
+  }
+
+  /** Each name is looked up once: its server could give one address to a check, and another one to a connection. */
+  async #addressesOf(host: string): Promise<LookupAddress[]> {
+    const found = this.#addresses.get(host) ?? addressesOfName(host.replace(/^\[|\]$/g, ''))
+    this.#addresses.set(host, found)
+    return await found
+  }
+}
+
+const isInnerOne = ({ address }: LookupAddress): boolean => isInnerAddress(address)
+const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(address)
+
+/** The token from a login service; undefined when a header cannot carry it. */
+function tokenOf(answer: string): string | undefined {
+  try {
+    const { token, access_token: accessToken } = JSON.parse(answer) as { token?: unknown; access_token?: unknown }
+    const bearer = token ?? accessToken
+    return typeof bearer === 'string' && /^[\x21-\x7e]{1,65536}$/.test(bearer) ? bearer : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Whether a host can only be this machine. */
+export function isLoopback(host: string): boolean {
+  const name = host.replace(/:\d+$/, '')
+  return name === 'localhost' || name === '[::1]' || /^127\.\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(name)
+}
+
+let received = 0
+
+/** What registries have sent to this process so far, bytes. A stranger can have gigabytes fetched by naming them. */
+export function registryTraffic(): number {
+  return received
+}
+
+async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  if (body === null) throw new NightshiftError('NS_E_UNREACHABLE', 'the registry sent an answer without content')
+  try {
+    for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
+      received += bytes.byteLength
+      yield bytes
+      // after the last bytes `fetch` of Node 20 would give neither an end nor an error
+      signal.throwIfAborted()
+    }
+  } catch (error) {
+    signal.throwIfAborted()
+    throw asNightshiftError(error, 'NS_E_UNREACHABLE')
+  }
+}
+
+/** Reads a short document. Throws NS_E_IMAGE as soon as it is longer. */
+export async function readAll(data: AsyncIterable<Uint8Array>, most = MAX_DOCUMENT_BYTES): Promise<Uint8Array> {
+  const tooLong = (): NightshiftError =>
+    new NightshiftError('NS_E_IMAGE', `a registry sent more than ${most} bytes where a short document belongs`)
+  return await gather(data, most, tooLong)
+}
+
+/** The same for a caller that parses it at once. A few kilobytes of gzip can be JSON that takes most of a second. */
+export async function readToParse(
+  data: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+  most = MAX_DOCUMENT_BYTES
+): Promise<Uint8Array> {
+  const bytes = await readAll(data, most)
+  await turnToParse(bytes.length, signal)
+  return bytes
+}

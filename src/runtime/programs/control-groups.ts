@@ -1,0 +1,292 @@
+import { chmod, mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { type CgroupFolder, ownCgroups } from '../hardware/cgroup-limits.ts'
+import { isAlive, processMark, processorShares, signalProcess } from '../processes.ts'
+
+/** What the kernel holds one task to. */
+export interface GroupLimits {
+  readonly memoryBytes: number
+  /** may be a fraction */
+  readonly cores: number
+  readonly processes: number
+  /** 0 to 19: the kernel weighs groups first, and their processes against each other only */
+  readonly niceness: number
+}
+
+/** What a task has used so far. */
+export interface GroupUsage {
+  readonly cpuMs: number
+  readonly peakBytes: number
+}
+
+/** A control group of the kernel: the processes of one task, with their limits. */
+export interface ControlGroup {
+  /** a process that writes "0" to each of these files joins the group */
+  readonly joins: readonly string[]
+  /** its folders, and where a sandbox shows them, so that programs read their limits */
+  readonly shown: readonly (readonly [from: string, to: string])[]
+  usage: () => Promise<GroupUsage>
+  /** whether the kernel ended a process because the group had no memory left */
+  ranOutOfMemory: () => Promise<boolean>
+  freeze: (isFrozen: boolean) => Promise<void>
+  /** may be a fraction */
+  setCores: (cores: number) => Promise<void>
+  /** Removes the group once its processes are gone. */
+  remove: () => Promise<void>
+}
+
+const PREFIX = 'nightshift-'
+/** A group of this program: the mark of its node, and a number. */
+const GROUP_NAME = new RegExp(`^${PREFIX}(\\d+-\\d+)-\\d+$`)
+/** groups of this process so far */
+let made = 0
+
+/** Makes control groups for tasks, in the version of cgroups that this machine has. */
+export class ControlGroups {
+  readonly #bases: readonly CgroupFolder[]
+  readonly #mark: string
+
+  private constructor(bases: readonly CgroupFolder[], mark: string) {
+    this.#bases = bases
+    this.#mark = mark
+  }
+
+  /**
+   * Undefined where this process may not make any, as most users may not. Groups that a killed node left are removed.
+   * @param mark of this process, part of the groups' names
+   */
+  static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
+    if (process.platform !== 'linux') return undefined
+    for (const groups of ControlGroups.candidates(await ownCgroups(), mark)) {
+      for (const base of groups.#bases) await removeLeft(base.folder)
+      try {
+        const group = await groups.make({ memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 })
+        await group.remove()
+        return groups
+      } catch {
+        // it is not ours to divide; the next one may be
+      }
+    }
+    return undefined
+  }
+
+  /** The places that have the needed controllers, best first. This user may not be allowed to write there. */
+  static candidates(found: readonly CgroupFolder[], mark: string): readonly ControlGroups[] {
+    return [basesV1(found), ...basesV2(found)]
+      .filter(bases => bases.length > 0)
+      .map(bases => new ControlGroups(bases, mark))
+  }
+
+  /** False under systemd before 252, which delegates only `memory` and `pids` to users. */
+  get limitsCpu(): boolean {
+    return this.#bases.some(hasCpu)
+  }
+
+  async make(limits: GroupLimits): Promise<ControlGroup> {
+    const name = `${PREFIX}${this.#mark}-${made++}`
+    const folders = new Map<string, string>()
+    for (const { folder, controllers } of this.#bases) {
+      const path = join(folder, name)
+      for (const controller of controllers) folders.set(controller, path)
+    }
+    const all = [...new Set(folders.values())]
+    try {
+      for (const path of all) {
+        await mkdir(path)
+        // its task may read what its limits are
+        await chmod(path, 0o755)
+      }
+      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(folders)
+      await group.limit(limits)
+      return group
+    } catch (error) {
+      for (const path of all) await rmdir(path).catch(() => undefined)
+      throw error
+    }
+  }
+}
+
+const NEEDED = ['memory', 'pids'] as const
+
+const hasCpu = ({ controllers }: CgroupFolder): boolean => controllers.includes('cpu')
+
+/** In version 1 each controller has a tree of its own, and this process's group may have groups below it. */
+function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
+  const own = found.filter(({ isV2, depth }) => !isV2 && depth === 0)
+  const wanted = [...NEEDED, 'cpu', 'cpuacct', 'freezer']
+  const bases = own.filter(({ controllers }) => controllers.some(name => wanted.includes(name)))
+  return wanted.every(name => bases.some(({ controllers }) => controllers.includes(name))) ? bases : []
+}
+
+/**
+ * In version 2 a group with processes has no groups with limits below it, so those of tasks stand beside it or higher.
+ */
+function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolder[])[] {
+  return found
+    .filter(({ isV2, controllers }) => isV2 && NEEDED.every(name => controllers.includes(name)))
+    .sort((a, b) => Number(hasCpu(b)) - Number(hasCpu(a)) || a.depth - b.depth)
+    .map(base => [base])
+}
+
+/** Ends what killed nodes left running, and removes its groups. */
+async function removeLeft(folder: string): Promise<void> {
+  const names = await readdir(folder).catch(() => [] as string[])
+  const left = names.filter(name => {
+    const [, mark] = GROUP_NAME.exec(name) ?? []
+    return mark !== undefined && !isAlive(mark)
+  })
+  await Promise.all(
+    left.map(async name => {
+      const path = join(folder, name)
+      // a frozen process would not end
+      await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)
+      const pids = await readFile(join(path, 'cgroup.procs'), 'utf8').catch(() => '')
+      // one of another namespace is listed as 0, which would name this node's own group of processes
+      for (const pid of pids.split('\n').map(Number)) if (pid > 0) signalProcess(pid, 'SIGKILL')
+      await removeGroups([path]).catch(() => undefined)
+    })
+  )
+}
+
+/** A group that still has processes after this long stays until the next start of a node, milliseconds. */
+const REMOVE_MS = 2000
+
+async function removeGroups(paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    for (let waitedMs = 0; ; waitedMs += 5) {
+      try {
+        await rmdir(path)
+        break
+      } catch (error) {
+        const { code } = error as NodeJS.ErrnoException
+        if (code === 'ENOENT') break
+        // its processes have ended, and the kernel has not counted them all yet
+        if (code !== 'EBUSY' || waitedMs >= REMOVE_MS) throw error
+        await delay(5)
+      }
+    }
+  }
+}
+
+/** Throws when there is no such group, or no more. */
+export async function usageV1(cpu: string, memory: string): Promise<GroupUsage> {
+  const [ns, bytes] = await Promise.all([
+    readFile(join(cpu, 'cpuacct.usage'), 'utf8'),
+    readFile(join(memory, 'memory.max_usage_in_bytes'), 'utf8')
+  ])
+  return { cpuMs: Number(ns) / 1e6, peakBytes: Number(bytes) }
+}
+
+/** Throws when there is no such group, or no more. */
+export async function usageV2(group: string): Promise<GroupUsage> {
+  const [cpu, bytes] = await Promise.all([
+    readFile(join(group, 'cpu.stat'), 'utf8'),
+    readFile(join(group, 'memory.peak'), 'utf8').catch(
+      async () => await readFile(join(group, 'memory.current'), 'utf8')
+    )
+  ])
+  return { cpuMs: Number(/^usage_usec (\d+)/m.exec(cpu)?.[1] ?? 0) / 1000, peakBytes: Number(bytes) }
+}
+
+/** Whether the kernel has ended a process of the group for want of memory. Throws when there is no such group. */
+export async function hasLostProcess(memory: string, isV2: boolean): Promise<boolean> {
+  return /^oom_kill [1-9]/m.test(await readFile(join(memory, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8'))
+}
+
+class GroupV1 implements ControlGroup {
+  readonly joins: readonly string[]
+  readonly shown: ControlGroup['shown']
+  readonly #folders: ReadonlyMap<string, string>
+
+  constructor(folders: ReadonlyMap<string, string>) {
+    this.#folders = folders
+    this.joins = [...new Set(folders.values())].map(path => join(path, 'cgroup.procs'))
+    this.shown = [...folders].map(([controller, path]) => [path, `/sys/fs/cgroup/${controller}`])
+  }
+
+  async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
+    await this.#write('cpu', 'cpu.shares', processorShares(niceness, 1024))
+    await this.#write('memory', 'memory.limit_in_bytes', memoryBytes)
+    // a kernel that does not count swapped memory has no such file
+    await this.#write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
+    // what waits in sockets, also in those to itself, is counted apart in this version, and only where it has a limit
+    await this.#write('memory', 'memory.kmem.tcp.limit_in_bytes', memoryBytes).catch(() => undefined)
+    await this.#write('pids', 'pids.max', processes)
+    await this.setCores(cores)
+  }
+
+  async setCores(cores: number): Promise<void> {
+    await this.#write('cpu', 'cpu.cfs_quota_us', Math.round(cores * PERIOD_US))
+  }
+
+  async usage(): Promise<GroupUsage> {
+    return await usageV1(this.#folders.get('cpuacct') ?? '', this.#folders.get('memory') ?? '')
+  }
+
+  async ranOutOfMemory(): Promise<boolean> {
+    return await hasLostProcess(this.#folders.get('memory') ?? '', false)
+  }
+
+  async freeze(isFrozen: boolean): Promise<void> {
+    await this.#write('freezer', 'freezer.state', isFrozen ? 'FROZEN' : 'THAWED')
+  }
+
+  async remove(): Promise<void> {
+    await removeGroups([...new Set(this.#folders.values())])
+  }
+
+  async #write(controller: string, file: string, value: number | string): Promise<void> {
+    await writeFile(join(this.#folders.get(controller) ?? '', file), String(value))
+  }
+}
+
+const PERIOD_US = 100_000
+
+class GroupV2 implements ControlGroup {
+  readonly joins: readonly string[]
+  readonly shown: ControlGroup['shown']
+  readonly #folder: string
+  readonly #limitsCpu: boolean
+
+  constructor(folder: string, limitsCpu: boolean) {
+    this.#limitsCpu = limitsCpu
+    this.#folder = folder
+    this.joins = [join(folder, 'cgroup.procs')]
+    this.shown = [[folder, '/sys/fs/cgroup']]
+  }
+
+  async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
+    if (this.#limitsCpu) await this.#write('cpu.weight', processorShares(niceness, 100))
+    await this.#write('memory.max', memoryBytes)
+    // the file is missing on a kernel without swap
+    await this.#write('memory.swap.max', 0).catch(() => undefined)
+    await this.#write('memory.oom.group', 1)
+    await this.#write('pids.max', processes)
+    await this.setCores(cores)
+  }
+
+  async setCores(cores: number): Promise<void> {
+    if (this.#limitsCpu) await this.#write('cpu.max', `${Math.round(cores * PERIOD_US)} ${PERIOD_US}`)
+  }
+
+  async usage(): Promise<GroupUsage> {
+    return await usageV2(this.#folder)
+  }
+
+  async ranOutOfMemory(): Promise<boolean> {
+    return await hasLostProcess(this.#folder, true)
+  }
+
+  async freeze(isFrozen: boolean): Promise<void> {
+    await this.#write('cgroup.freeze', isFrozen ? 1 : 0)
+  }
+
+  async remove(): Promise<void> {
+    await removeGroups([this.#folder])
+  }
+
+  async #write(file: string, value: number | string): Promise<void> {
+    await writeFile(join(this.#folder, file), String(value))
+  }
+}

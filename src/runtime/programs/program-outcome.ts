@@ -1,0 +1,100 @@
+import { errorMessage } from '../../model/errors.ts'
+import type { Limits, Task, TaskIo, TaskLogs, TaskOutcome, Usage } from '../../model/task.ts'
+import { freeBytes } from '../../fs/disk-reserve.ts'
+import {
+  appFailure,
+  areaFull,
+  cancelledFailure,
+  collectorFailure,
+  diskFull,
+  type Failure,
+  lastLine
+} from '../failures.ts'
+import type { LogCapture } from '../log-capture.ts'
+import { withNetworkHint } from '../network-hint.ts'
+import { collectResults, type ResultArea } from '../result-area.ts'
+
+const MIB = 1024 * 1024
+
+/** How a program ended. Its results are not checked yet. */
+export interface ProgramEnd {
+  readonly exitCode: number
+  readonly oomKilled: boolean
+  readonly usage: Usage
+  /** why this node ended it, when it did */
+  readonly stopped: Failure | undefined
+}
+
+interface Surroundings {
+  readonly task: Task
+  readonly io: TaskIo
+  readonly logs: LogCapture
+  /** what it wrote */
+  readonly area: ResultArea
+  /** on the disk that has the area */
+  readonly scratchDir: string
+}
+
+/** Says what came of a program that has ended, and collects its results. */
+export async function programOutcome(end: ProgramEnd, around: Surroundings): Promise<TaskOutcome> {
+  const { limits } = around.task
+  const { collect, signal } = around.io
+  const logs = around.logs.kept
+  const fail = (failure: Failure): TaskOutcome => ({
+    ok: false,
+    ...withNetworkHint(failure, around.task, logs),
+    usage: end.usage,
+    logs
+  })
+  // an app can make the look take minutes, and its slot with it
+  if (end.stopped !== undefined) return fail(end.stopped)
+  const full = await around.area.fullness()
+  const diskFreeMiB = Math.floor((await freeBytes(around.scratchDir)) / MIB)
+  const fullFailure = full === undefined ? undefined : { ...areaFull(full, limits), exitCode: end.exitCode }
+  const failure = fullFailure ?? endFailure(end, diskFreeMiB, limits, logs)
+  if (failure !== undefined) return fail(failure)
+  try {
+    const collected = await collectResults(around.area.path, limits, collect, signal)
+    if ('failure' in collected) return fail(collected.failure)
+    return { ok: true, usage: { ...end.usage, outputBytes: collected.bytes }, logs }
+  } catch (error) {
+    if (signal.aborted) return fail(cancelledFailure())
+    return fail(
+      (error as NodeJS.ErrnoException).code === 'ENOSPC' ? diskFull(0) : collectorFailure(errorMessage(error))
+    )
+  }
+}
+
+/** With less free disk than this, a failed write is the machine's fault. */
+const DISK_LOW_MIB = 16
+
+/** Exit codes of a process that a signal ended: 128 and the signal's number. */
+const SIGKILL = 137
+const SIGXFSZ = 153
+
+/** Undefined when the task succeeded. */
+function endFailure(
+  { exitCode, oomKilled }: ProgramEnd,
+  diskFreeMiB: number,
+  limits: Limits,
+  logs: TaskLogs
+): Failure | undefined {
+  // also where it says that all is well: a shell does, when the kernel has ended a program in the middle of a pipe
+  if (oomKilled)
+    return appFailure(
+      'MEMORY_EXCEEDED',
+      `used more than ${limits.memoryMiB} MiB of memory and was ended by the kernel`,
+      exitCode
+    )
+  if (exitCode === 0) return undefined
+  if (diskFreeMiB < DISK_LOW_MIB) return diskFull(diskFreeMiB)
+  if (exitCode === SIGXFSZ)
+    return appFailure('OUTPUT_EXCEEDED', 'wrote a single file larger than everything it may write', exitCode)
+  return exitFailure(exitCode, logs)
+}
+
+export function exitFailure(exitCode: number, logs: TaskLogs): Failure {
+  const last = lastLine(logs.stderr)
+  const how = exitCode === SIGKILL ? 'was killed (exit code 137)' : `exited with code ${exitCode}`
+  return appFailure('EXIT_NONZERO', `${how}${last === '' ? '' : `: ${last}`}`, exitCode)
+}

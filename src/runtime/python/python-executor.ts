@@ -1,0 +1,143 @@
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
+import { FRAME } from '../runner/messages.ts'
+import { detectIsolation, type RunnerIsolation, type SandboxedOptions } from '../sandbox/isolation.ts'
+import { taskMessage } from '../sandbox/runner-frames.ts'
+import type { RunnerProcess } from '../sandbox/runner-process.ts'
+import { TaskSession } from '../sandbox/task-session.ts'
+import { inMemory, selfTest } from '../self-test.ts'
+import { RunningTasks } from '../running-tasks.ts'
+import { Slots } from '../../util/waiting-line.ts'
+import { inputBytes } from '../task-layout.ts'
+import { type InterpreterPool, openInterpreterPool } from './interpreter-pool.ts'
+
+/** Resident memory of an interpreter beside the memory that its task may use. */
+const OVERHEAD_BYTES = 384 * 1024 * 1024
+/** Interpreters that a task may lose before it fails. */
+const MAX_INTERPRETERS = 4
+
+export interface PythonExecutorOptions extends SandboxedOptions {
+  /** folder of the interpreter's memory snapshot, which is kept between starts; nodes may share it */
+  readonly cacheDir: string
+  /** interpreters kept ready; default `slots` */
+  readonly ready?: number
+}
+
+/**
+ * Runs `python-wasm` blocks: plain Python in CPython compiled to WebAssembly. Each task has a fresh interpreter in a
+ * sandboxed process of its own.
+ */
+export async function createPythonWasmExecutor(options: PythonExecutorOptions): Promise<Executor> {
+  return new PythonExecutor(options, options.isolation ?? (await detectIsolation()))
+}
+
+/** Copies its input; see test/runtime/python-contract.slow.test.ts for what a task may expect. */
+const SELF_TEST_PROGRAM =
+  'import os\nopen(os.environ["TASK_RESULTS_DIR"] + "/copy", ' +
+  '"wb").write(open(os.environ["TASK_DIR"] + "/data.bin", "rb").read())\n'
+
+class PythonExecutor implements Executor {
+  readonly platform = 'python-wasm'
+  readonly isolation: RunnerIsolation
+  readonly #slots: Slots
+  readonly #tasks = new RunningTasks()
+  readonly #pool: Promise<InterpreterPool>
+
+  constructor(options: PythonExecutorOptions, isolation: RunnerIsolation) {
+    this.isolation = isolation
+    this.#slots = new Slots(options.slots)
+    this.#pool = openInterpreterPool(options, isolation, this.#tasks.signal)
+    this.#pool.catch(() => undefined)
+  }
+
+  async selfTest(signal: AbortSignal): Promise<void> {
+    await selfTest(this, inMemory('main.py', Buffer.from(SELF_TEST_PROGRAM)), signal)
+  }
+
+  async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    return await this.#tasks.run(io, async io => await this.#run(task, io))
+  }
+
+  async expectTask(): Promise<void> {
+    ;(await this.#pool).startOne()
+  }
+
+  async setResting(resting: boolean): Promise<void> {
+    await this.#pool.then(
+      pool => pool.setResting(resting),
+      () => undefined
+    )
+  }
+
+  async close(): Promise<void> {
+    await this.#tasks.close()
+    await this.#pool.then(
+      pool => pool.close(),
+      () => undefined
+    )
+  }
+
+  async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    if (inputBytes(task) > task.limits.memoryMiB * 1024 * 1024)
+      return withoutRun(memoryFailure(task.limits, 'its input alone is larger'))
+    if (!(await this.#slots.acquire(io.signal))) return withoutRun(cancelledFailure())
+    try {
+      for (let left = MAX_INTERPRETERS - 1; ; left--) {
+        const outcome = await this.#tryInterpreter(task, io, left > 0)
+        if (outcome !== undefined) return outcome
+      }
+    } catch (error) {
+      if (error instanceof NightshiftError) throw error
+      return withoutRun(io.signal.aborted ? cancelledFailure() : sandboxFailure(errorMessage(error)))
+    } finally {
+      this.#slots.release()
+    }
+  }
+
+  /**
+   * An interpreter that ends before it says that the task has begun was lost while it waited, and not through this
+   * task.
+   * @returns undefined in that case, when `mayRetry`
+   */
+  async #tryInterpreter(task: Task, io: TaskIo, mayRetry: boolean): Promise<TaskOutcome | undefined> {
+    const message = taskMessage(task)
+    const pool = await this.#pool
+    let runner: RunnerProcess
+    try {
+      runner = await pool.take()
+    } catch (error) {
+      if (mayRetry && !io.signal.aborted) return undefined
+      throw error
+    }
+    // its start takes far more than a short task, and its successor starts now, whatever becomes of this one
+    io.onCpu?.(runner.newCpuMs())
+    if (io.signal.aborted) {
+      runner.kill()
+      await runner.exited
+      return withoutRun(cancelledFailure())
+    }
+    const session = new TaskSession(task, io, runner, OVERHEAD_BYTES)
+    return await new Promise(resolve => {
+      let mayBeUnused = true
+      runner.events = {
+        onFrame: (kind, payload) => {
+          const hasBegun = mayBeUnused && kind === FRAME.begun
+          mayBeUnused = false
+          if (hasBegun) return
+          if (session.onFrame(kind, payload)) runner.kill()
+        },
+        onExit: exit => {
+          if (mayBeUnused && mayRetry && !session.isDone) {
+            session.abandon()
+            resolve(undefined)
+          } else session.onExit(exit)
+        }
+      }
+      void session.outcome.then(resolve)
+      // a busy node may learn only seconds later that the last byte has gone, with which the app begins
+      session.watch()
+      session.send(message, () => session.start())
+    })
+  }
+}

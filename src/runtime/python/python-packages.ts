@@ -1,0 +1,175 @@
+import { execFile } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { readFile, realpath, rename, writeFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
+import type { BlockKind } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { fileText } from '../../fs/other-users.ts'
+import { removeTree } from '../../fs/remove-tree.ts'
+import { PACKAGES_FOLDER } from '../runner/python-harness.ts'
+
+const run = promisify(execFile)
+const PIP_MS = 10 * 60_000
+
+/** What was fetched, beside the packages: the next run needs no network, and everybody can check what is shipped. */
+const RECORD = 'fetched.json'
+
+interface Fetched {
+  /** of requirements.txt and the version of Python */
+  readonly for: string
+  readonly wheels: readonly { readonly name: string; readonly version: string; readonly sha256: string }[]
+}
+
+/**
+ * Reads a block folder. The packages that its requirements.txt names are fetched with pip first, from the index that
+ * pip is set up for, and become files of a `python-wasm` block.
+ * @param requireTrust asked before pip runs
+ * @throws NS_E_PACKAGES when they cannot be had, and what `readBlock` throws
+ */
+export async function readBlockWithPackages(
+  named: string,
+  kind: BlockKind | undefined,
+  say: (text: string) => void,
+  requireTrust: (dir: string) => Promise<void>
+): Promise<BlockFolder> {
+  const found = await readBlock(named, kind)
+  // trust goes by the folder that is read, which the name need not lead to
+  const { dir } = found
+  if (found.block.manifest.platform !== 'python-wasm') return found
+  const requirements = await firstFile([join(dir, 'requirements.txt'), join(dir, 'app', 'requirements.txt')])
+  if (requirements === undefined || !namesPackages(requirements.text)) return found
+  const python = pythonVersion()
+  const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
+  // pip gets no link: one through /proc/self that stays in the folder for this process leads anywhere for another
+  const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
+  const before = await fileText(join(folder, RECORD)).catch(() => undefined)
+  if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
+  await requireTrust(dir)
+  say(`fetching the packages of ${requirements.path}`)
+  const wheels = await install(requirements, folder, python)
+  await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
+  return await readBlock(dir, kind)
+}
+
+/** Line by line: one pattern for the whole text takes minutes where a stranger made it of empty lines. */
+function namesPackages(requirements: string): boolean {
+  return requirements.split(/[\r\n]+/).some(line => /^\s*[^#\s]/.test(line))
+}
+
+async function firstFile(paths: readonly string[]): Promise<{ path: string; text: string } | undefined> {
+  for (const path of paths) {
+    const text = await fileText(path).catch(() => undefined)
+    if (text !== undefined) return { path, text }
+  }
+  return undefined
+}
+
+/** `name[extra] == 1.0; python_version > "3"` */
+const PACKAGE = /^[a-z\d][\w.-]*[ \t]*(\[[\w., \t-]*\][ \t]*)?([<>=!~(;][\w.,*+!<>=~ \t()'";-]*)?$/i
+const HASH = /[ \t]+--hash=\w+:[\da-f]+/g
+
+/**
+ * The packages that a requirements file names, a line for each. The folder may be that of a stranger, and for an
+ * address, a file or an option in it pip would build a package, which runs what its maker wrote.
+ * @throws NS_E_PACKAGES for anything but names, versions and hashes
+ */
+function packagesIn({ path, text }: { readonly path: string; readonly text: string }): string {
+  const lines = text
+    .replace(/^\uFEFF/, '')
+    .replaceAll(/\\\r?\n/g, ' ')
+    .split(/\r?\n/)
+    .map(line => line.replace(/(^|[ \t])#.*$/, '').trim())
+  for (const line of lines) {
+    const name = line.replaceAll(HASH, '')
+    if (name === '' || (PACKAGE.test(name) && !/[ \t]-/.test(name))) continue
+    throw new NightshiftError(
+      'NS_E_PACKAGES',
+      `${path} names ${JSON.stringify(line)}, which is no package of an index`,
+      { remedy: 'write names and versions only, such as "tabulate==0.9.0"; other packages belong into an image' }
+    )
+  }
+  return `${lines.join('\n')}\n`
+}
+
+/** Only packages in plain Python, ready to use. But pip builds what one of them asks for by its address. */
+async function install(
+  requirements: { readonly path: string; readonly text: string },
+  folder: string,
+  python: string
+): Promise<Fetched['wheels']> {
+  const packages = packagesIn(requirements)
+  const [fresh, report, list] = [`${folder}.new`, `${folder}.report`, `${folder}.list`]
+  const clear = async (): Promise<void> => {
+    for (const path of [fresh, report, list]) await removeTree(path)
+  }
+  // a stranger's folder may come with links of these names
+  await clear()
+  try {
+    await writeFile(list, packages)
+    await run(
+      'python3',
+      [
+        ...['-m', 'pip', 'install', '--quiet', '--disable-pip-version-check', '--no-input', '--no-compile'],
+        ...['--only-binary=:all:', '--implementation', 'py', '--abi', 'none', '--platform', 'any'],
+        ...['--python-version', python, '--target', fresh, '--report', report, '-r', list]
+      ],
+      // Python would load modules from the folder in which the command was called
+      { cwd: '/', timeout: PIP_MS, maxBuffer: 16 * 1024 ** 2 }
+    )
+    const wheels = wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
+    await removeTree(folder)
+    await rename(fresh, folder)
+    return wheels
+  } catch (error) {
+    throw notFetched(requirements.path, error as Error & { stderr?: string; code?: unknown })
+  } finally {
+    await clear()
+  }
+}
+
+interface PipReport {
+  readonly install: readonly {
+    readonly metadata: { readonly name: string; readonly version: string }
+    readonly download_info: { readonly archive_info?: { readonly hashes?: { readonly sha256?: string } } }
+  }[]
+}
+
+function wheelsOf({ install }: PipReport): Fetched['wheels'] {
+  return install
+    .map(({ metadata: { name, version }, download_info: { archive_info: archive } }) => ({
+      name,
+      version,
+      sha256: archive?.hashes?.sha256 ?? ''
+    }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+function notFetched(requirements: string, error: Error & { stderr?: string; code?: unknown }): NightshiftError {
+  const said = error.stderr ?? ''
+  const missing = /No matching distribution found for (\S+)/.exec(said)?.[1]
+  if (missing !== undefined)
+    return new NightshiftError(
+      'NS_E_PACKAGES',
+      `${missing} of ${requirements} does not exist in plain Python, which is all that python-wasm runs`,
+      {
+        remedy:
+          'set "platform" to "docker" with an image that has it, ' +
+          'or to "host" to run with the Python of your own machines'
+      }
+    )
+  const why = error.code === 'ENOENT' ? 'there is no python3 with pip here' : (said || error.message).trim().slice(-500)
+  return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
+    remedy:
+      'install python3 with pip and see that it reaches its index; ' +
+      `or put the packages into app/${PACKAGES_FOLDER} yourself`
+  })
+}
+
+/** The version of Python that apps run in, e.g. `3.14`. */
+function pythonVersion(): string {
+  const lock = createRequire(import.meta.url)('pyodide/pyodide-lock.json') as { info: { python: string } }
+  return lock.info.python.split('.').slice(0, 2).join('.')
+}

@@ -1,0 +1,343 @@
+import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { PassThrough, type Readable, type Writable } from 'node:stream'
+import { cpuMsOf } from '../hardware/usage.ts'
+import { readContent } from '../../model/task.ts'
+import { GIVE_WAY, signalProcess, stepBack } from '../processes.ts'
+import { FRAME } from '../runner/messages.ts'
+import { endSandbox, withDescriptors } from './bubblewrap.ts'
+import { type SandboxCommand, sendFilter } from './isolation.ts'
+import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
+import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
+
+const STDERR_CHARS = 8 * 1024
+/** Only an app that has taken its runner over writes more there, to keep this process busy. */
+const MOST_STDERR_CHARS = 1024 * 1024
+const READ_BYTES = 256 * 1024
+/** Node has some 20 and 11. With many an app could have the kernel work on watches, where nothing can end it. */
+const [MOST_DESCRIPTORS, MOST_THREADS] = [64, 64]
+const FAIL_WITH = ['/bin/sh', '-c', 'echo "$0" >&2; exit 1']
+
+export interface RunnerExit {
+  readonly code: number | null
+  readonly signal: NodeJS.Signals | null
+  /** the end of what the process itself wrote there, never the app */
+  readonly stderr: string
+}
+
+interface RunnerEvents {
+  onFrame: (kind: number, payload: Buffer) => void
+  /** called when the process is gone and `onFrame` has had all its frames */
+  onExit: (exit: RunnerExit) => void
+}
+
+/** A child process in its sandbox, with the pipes to it. */
+export class RunnerProcess {
+  readonly #child: ChildProcess
+  readonly #stdin: Writable
+  readonly #stdout: Readable
+  readonly #inNamespaces: boolean
+  readonly #diesWithParent: boolean
+  readonly #niceness: number
+  #pid: number | undefined
+  #mostBytes: number | undefined
+  #toldCpuMs = 0
+  #stderr = ''
+  #killed = false
+  #hasEnded = false
+  #frozen = false
+  #protocolError: string | undefined
+  #sending: Promise<void> | undefined
+  /** what the system told during one read of frames: all tasks that end in these had ended before */
+  #procFiles: Map<string, string> | undefined
+  /** resolves once the process and its descriptors are gone */
+  readonly exited: Promise<RunnerExit>
+  events: RunnerEvents
+
+  constructor(command: SandboxCommand, events: RunnerEvents) {
+    this.events = events
+    this.#niceness = command.niceness?.() ?? 0
+    const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
+    const limits = command.inNamespaces ? `${GIVE_WAY}; ulimit -n ${MOST_DESCRIPTORS}` : GIVE_WAY
+    const loss = command.loss?.()
+    // so it ends like any other that cannot start
+    const words = loss === undefined ? [command.file, ...command.args] : [...FAIL_WITH, loss]
+    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', ...words]
+    const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
+    this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
+    // without free descriptors there is no process and there are no pipes; `error` follows
+    const pipes = (this.#child.stdio as ChildProcess['stdio'] | undefined) ?? []
+    let chars = 0
+    const keep = (text: string): void => {
+      if ((chars += text.length) > MOST_STDERR_CHARS) this.kill()
+      this.#stderr = (this.#stderr + text).slice(-STDERR_CHARS)
+    }
+    this.exited = new Promise(resolve => {
+      const end = (code: number | null, signal: NodeJS.Signals | null): void => {
+        const exit = { code, signal, stderr: this.#protocolError ?? this.#stderr }
+        this.#hasEnded = true
+        if (this.#pid !== undefined) guardMemory(this.#pid, undefined)
+        resolve(exit)
+        this.events.onExit(exit)
+      }
+      this.#child.once('error', error => {
+        keep(error.message)
+        if (this.#child.pid !== undefined) return
+        for (const pipe of pipes) pipe?.destroy()
+        end(null, null)
+      })
+      this.#child.once('close', end)
+    })
+    const [stdin, stdout, stderr, infoPipe, filterPipe] = pipes
+    this.#stdin = (stdin as Writable | undefined) ?? new PassThrough()
+    this.#stdout = (stdout as Readable | undefined) ?? new PassThrough()
+    this.#inNamespaces = command.inNamespaces
+    this.#diesWithParent = command.diesWithParent
+    this.#pid = command.inNamespaces ? undefined : this.#child.pid
+    // early: threads inherit it only when they start later
+    stepBack(this.#child.pid, this.#niceness)
+    if (infoPipe !== null && infoPipe !== undefined) this.#readPid(infoPipe as Readable)
+    sendFilter(filterPipe)
+    this.#stdin.on('error', () => {
+      /* the exit of the process says more */
+    })
+    ;(stderr as Readable | undefined)?.setEncoding('utf8').on('data', keep)
+    this.#readFrames()
+  }
+
+  /**
+   * Sends a task, after those of earlier calls. Returns undefined when all of it is in the pipe already. Rejects when
+   * an input cannot be read from this machine; the runner must be killed then.
+   *
+   * It waits for nothing after the last byte that the header announces: the app begins with that, its clock only here.
+   */
+  send({ header, contents }: TaskMessage): Promise<void> | undefined {
+    const head = Buffer.from(JSON.stringify(header))
+    const length = Buffer.allocUnsafe(4)
+    length.writeUInt32LE(head.byteLength)
+    if (this.#sending === undefined && contents.every(({ content }) => content instanceof Uint8Array)) {
+      if (this.#stdin.writableCorked === 0) {
+        this.#stdin.cork()
+        process.nextTick(() => this.#stdin.uncork())
+      }
+      this.#stdin.write(length)
+      this.#stdin.write(head)
+      for (const { content } of contents) if ((content as Uint8Array).byteLength > 0) this.#stdin.write(content)
+      return undefined
+    }
+    const sent = (this.#sending ?? Promise.resolve()).then(async () => {
+      await this.#write(length)
+      await this.#write(head)
+      for (const file of contents) {
+        if (this.#readsNoMore) return
+        if (file.size === 0) continue
+        const content = await readContent(file)
+        if (content instanceof Uint8Array && content.byteLength !== file.size)
+          throw new Error(`has ${content.byteLength} bytes, ${file.size} were announced`)
+        await (content instanceof Uint8Array ? this.#write(content) : this.#stream(content.hostPath, file.size))
+      }
+    })
+    const settled = sent
+      .catch(() => undefined)
+      .then(() => {
+        if (this.#sending === settled) this.#sending = undefined
+      })
+    this.#sending = settled
+    return sent
+  }
+
+  pause(): void {
+    this.#stdout.pause()
+  }
+  resume(): void {
+    this.#stdout.resume()
+  }
+
+  /** Ends the process at once. Frames that it sent before are dropped. */
+  kill(): void {
+    if (this.#killed) return
+    this.#killed = true
+    if (!this.#inNamespaces) this.#child.kill('SIGKILL')
+    // once it has ended by itself, its ids may be those of other processes
+    else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#endSandbox()
+    this.#stdin.destroy()
+    this.#stdout.resume()
+  }
+
+  /**
+   * Stops the process until `thaw`. Returns false when that is not possible, or when a stopped process would stay
+   * behind if this process died.
+   */
+  freeze(): boolean {
+    if (!this.#diesWithParent || this.#killed) return false
+    this.#frozen ||= this.#signal('SIGSTOP')
+    return this.#frozen
+  }
+
+  thaw(): void {
+    if (!this.#frozen) return
+    this.#frozen = false
+    this.#signal('SIGCONT')
+  }
+
+  get isKilled(): boolean {
+    return this.#killed
+  }
+
+  /**
+   * Resident memory, with what was swapped out, and the kernel's tables of it: an app can have those grow without end
+   * by reading memory that it never wrote. Undefined where the system does not tell.
+   *
+   * It ends a runner whose memory cannot be told: one with many threads, or without its first one.
+   */
+  residentBytes(): number | undefined {
+    const status = this.#proc('status')
+    if (status === undefined) return undefined
+    const sizes = [...status.matchAll(MEMORY_LINES)]
+    const threads = Number(/\nThreads:\s+(\d+)/.exec(status)?.[1])
+    // not `kill`: one that is just ending looks the same, and its last frames count
+    if (threads > (sizes.length === 0 ? 1 : MOST_THREADS)) this.#signal('SIGKILL')
+    return sizes.reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
+  }
+
+  /** Has it stopped beyond this much memory, also while this process is busy; but not where `freeze` would not. */
+  holdTo(bytes: number): void {
+    this.#mostBytes = bytes
+    if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
+  }
+
+  /** Processor time so far; undefined where the system does not tell. */
+  cpuMs(): number | undefined {
+    const stat = this.#proc('stat')
+    return stat === undefined ? undefined : cpuMsOf(stat)
+  }
+
+  /** Processor time since this was last asked, or since the runner's start. */
+  newCpuMs(): number {
+    const before = this.#toldCpuMs
+    this.#toldCpuMs = this.cpuMs() ?? before
+    return Math.max(0, this.#toldCpuMs - before)
+  }
+
+  /**
+   * Bubblewrap ends by itself once it has seen the end of the runner. Only so does the kernel add the runner's time to
+   * that of this node, which would else take it for the load of other programs, and pause.
+   */
+  #endSandbox(): void {
+    if (!this.#signal('SIGKILL')) endSandbox(this.#child.pid)
+  }
+
+  #signal(signal: NodeJS.Signals): boolean {
+    return this.#pid !== undefined && signalProcess(this.#pid, signal)
+  }
+
+  #proc(file: string): string | undefined {
+    if (process.platform !== 'linux' || this.#pid === undefined) return undefined
+    try {
+      const text = this.#procFiles?.get(file) ?? readFileSync(`/proc/${this.#pid}/${file}`, 'utf8')
+      this.#procFiles?.set(file, text)
+      return text
+    } catch {
+      return undefined
+    }
+  }
+
+  #readFrames(): void {
+    const decoder = new FrameDecoder()
+    this.#stdout.on('data', (chunk: Buffer) => {
+      if (this.#killed) return
+      this.#procFiles = new Map()
+      try {
+        decoder.push(chunk, (kind, payload) => {
+          if (!this.#killed) this.events.onFrame(kind, payload)
+        })
+      } catch (error) {
+        this.#protocolError = `The runner sent ${(error as Error).message}.`
+        this.kill()
+      }
+      this.#procFiles = undefined
+    })
+  }
+
+  #readPid(pipe: Readable): void {
+    let text = ''
+    pipe
+      .setEncoding('utf8')
+      .on('error', () => undefined)
+      .on('data', (part: string) => {
+        text = (text + part).slice(0, 4096)
+        const match = /"child-pid":\s*(\d+)/.exec(text)
+        if (match === null || this.#pid !== undefined) return
+        this.#pid = Number(match[1])
+        stepBack(this.#pid, this.#niceness)
+        // a node that was busy may read first that the runner is ready
+        if (this.#mostBytes !== undefined) this.holdTo(this.#mostBytes)
+      })
+  }
+
+  /** No task waits for the rest of its input then, so no slot would bound how many are read for nothing at once. */
+  get #readsNoMore(): boolean {
+    return this.#killed || this.#stdin.destroyed
+  }
+
+  async #stream(path: string, size: number): Promise<void> {
+    const file = await open(path, 'r')
+    try {
+      for (let left = size; left > 0 && !this.#readsNoMore;) {
+        const { bytesRead, buffer } = await file.read(Buffer.allocUnsafe(Math.min(READ_BYTES, left)))
+        if (bytesRead === 0) throw new Error(`has only ${size - left} of ${size} bytes`)
+        await this.#write(buffer.subarray(0, bytesRead))
+        left -= bytesRead
+      }
+    } finally {
+      // see `send`; it was only read, so nothing is lost where this fails
+      file.close().catch(() => undefined)
+    }
+  }
+
+  async #write(bytes: Uint8Array): Promise<void> {
+    if (this.#readsNoMore || bytes.byteLength === 0) return
+    if (this.#stdin.write(bytes)) return
+    await new Promise<void>(resolve => {
+      const done = (): void => {
+        this.#stdin.off('drain', done).off('close', done)
+        resolve()
+      }
+      this.#stdin.on('drain', done).on('close', done)
+    })
+  }
+}
+
+/** A runner that is not ready for tasks within this time is killed, milliseconds. */
+const START_MS = 120_000
+
+/**
+ * Starts a runner and resolves when it is ready for a task. Rejects when it ends before that.
+ * @param onSpawn gets the process as soon as there is one
+ */
+export async function startRunner(
+  command: SandboxCommand,
+  onSpawn: (runner: RunnerProcess) => void
+): Promise<RunnerProcess> {
+  return await new Promise((resolve, reject) => {
+    const runner = new RunnerProcess(command, {
+      onFrame: kind => {
+        clearTimeout(timer)
+        if (kind === FRAME.ready) resolve(runner)
+        else runner.kill()
+      },
+      onExit: exit => {
+        clearTimeout(timer)
+        reject(startError(exit))
+      }
+    })
+    const timer = setTimeout(() => runner.kill(), START_MS)
+    onSpawn(runner)
+  })
+}
+
+/** The error of a runner that ended before it was ready. */
+export function startError({ code, signal, stderr }: RunnerExit): Error {
+  return new Error(`the runner ended while starting (${signal ?? `code ${code}`}): ${stderr.trim().slice(-500)}`)
+}

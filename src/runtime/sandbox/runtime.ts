@@ -1,0 +1,170 @@
+import { createHash, randomUUID } from 'node:crypto'
+import { existsSync, realpathSync } from 'node:fs'
+import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { basename, dirname, join } from 'node:path'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { lossOf } from '../../fs/same-owners.ts'
+import { cacheFolder } from '../../util/paths.ts'
+import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
+
+export type RunnerKind = 'python-runner' | 'wasm-runner'
+
+/** The programs that run inside a sandbox. */
+export interface Runtime {
+  /** common parent folder of all the paths below */
+  readonly base: string
+  readonly folders: readonly string[]
+  readonly entry: string
+  /** the package.json that says the built files are ES modules */
+  readonly manifest: string
+  /** why it must not start any more: with programs and links of another user, it would show them any file */
+  readonly loss?: () => string | undefined
+}
+
+const kept = new Map<RunnerKind, Promise<Runtime>>()
+
+/**
+ * The programs of a runner, in a copy that stays as it is while this process lives. An upgrade replaces the files of
+ * the package below a running node, which starts its sandboxes one by one.
+ */
+export async function runtimeOf(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
+  const known = kept.get(kind) ?? keepRuntime(kind, log)
+  kept.set(kind, known)
+  return await known.catch((error: unknown) => {
+    kept.delete(kind)
+    throw error
+  })
+}
+
+/** Copies all runners now. A node that outlives an upgrade would find other files at its first task. */
+export async function pinRuntimes(log: (message: string) => void): Promise<void> {
+  for (const kind of ['wasm-runner', 'python-runner'] as const) await runtimeOf(kind, log)
+}
+
+async function keepRuntime(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
+  const parts = partsOf(kind)
+  const folder = join(cacheFolder(), `${PREFIX}${await hashOf(parts)}`)
+  try {
+    await copyOnce(parts, folder)
+    keepFresh(folder)
+    return runtimeIn(folder, kind, parts)
+  } catch (error) {
+    log(
+      `The sandbox programs run from the installed package, because ${folder} cannot be written: ` +
+        `${errorMessage(error)}. Stop this node before an upgrade.`
+    )
+    return installedRuntime(kind, parts)
+  }
+}
+
+/** A folder of the package, and its place in the copy. */
+interface Part {
+  readonly from: string
+  readonly to: string
+}
+
+function partsOf(kind: RunnerKind): readonly Part[] {
+  const programs = { from: dirname(installedEntry(kind)), to: 'runner' }
+  if (kind === 'wasm-runner') return [programs]
+  const manifest = createRequire(import.meta.url).resolve('pyodide/package.json')
+  return [programs, { from: dirname(realpathSync(manifest)), to: 'node_modules/pyodide' }]
+}
+
+function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runtime {
+  return {
+    base,
+    folders: parts.map(({ to }) => join(base, to)),
+    entry: join(base, 'runner', `${kind}.js`),
+    manifest: join(base, 'package.json'),
+    loss: lossOf(base)
+  }
+}
+
+function installedRuntime(kind: RunnerKind, parts: readonly Part[]): Runtime {
+  const entry = installedEntry(kind)
+  const manifest = join(PROGRAM_FOLDER, 'package.json')
+  const folders = parts.map(({ from }) => from)
+  return { base: commonFolder([manifest, ...folders]), folders, entry, manifest }
+}
+
+const PREFIX = 'runtime-'
+/** What no runner reads. */
+const UNNEEDED = /\.(map|html|md|d\.ts)$/
+
+/** Several processes may do this at once. A copy that is damaged is replaced. */
+async function copyOnce(parts: readonly Part[], folder: string): Promise<void> {
+  const copied = parts.map(({ to }) => ({ from: join(folder, to), to }))
+  const isWhole = async (): Promise<boolean> =>
+    existsSync(join(folder, 'package.json')) && folder.endsWith(await hashOf(copied).catch(() => 'damaged'))
+  if (await isWhole()) return
+  const beside = `${folder}.${randomUUID()}.part`
+  try {
+    await mkdir(beside, { recursive: true, mode: 0o700 })
+    for (const { from, to } of parts)
+      await cp(from, join(beside, to), { recursive: true, filter: path => !UNNEEDED.test(path) })
+    await writeFile(join(beside, 'package.json'), '{ "type": "module" }')
+    await rm(folder, { recursive: true, force: true })
+    await rename(beside, folder).catch(async (error: unknown) => {
+      if (!(await isWhole())) throw error
+    })
+    await removeUnused()
+  } finally {
+    await rm(beside, { recursive: true, force: true })
+  }
+}
+
+/** A hash of all files that are copied. */
+async function hashOf(parts: readonly Part[]): Promise<string> {
+  const hash = createHash('sha256')
+  for (const { from, to } of parts) {
+    const entries = await readdir(from, { recursive: true, withFileTypes: true })
+    const files = entries.filter(entry => entry.isFile()).map(entry => join(entry.parentPath, entry.name))
+    for (const file of files.filter(path => !UNNEEDED.test(path)).sort())
+      hash.update(`${to}${file.slice(from.length)}\0`).update(await readFile(file))
+  }
+  return hash.digest('hex').slice(0, 16)
+}
+
+const DAY_MS = 86_400_000
+/** Copies that no process used for this long are removed, days. */
+const UNUSED_DAYS = 30
+
+/** Marks a copy as used, now and every day. */
+function keepFresh(folder: string): void {
+  const mark = (): void => {
+    const now = new Date()
+    // at worst another version removes it in a month
+    utimes(folder, now, now).catch(() => undefined)
+  }
+  mark()
+  setInterval(mark, DAY_MS).unref()
+}
+
+async function removeUnused(): Promise<void> {
+  for (const name of await readdir(cacheFolder())) {
+    if (!name.startsWith(PREFIX)) continue
+    const path = join(cacheFolder(), name)
+    const used = await stat(path).catch(() => undefined)
+    if (used !== undefined && Date.now() - used.mtimeMs > UNUSED_DAYS * DAY_MS)
+      await rm(path, { recursive: true, force: true })
+  }
+}
+
+function installedEntry(kind: RunnerKind): string {
+  const path = builtProgram(`execution/runner/${kind}.js`)
+  if (!existsSync(path)) {
+    throw new NightshiftError(
+      'NS_E_PLATFORM',
+      `The runner program ${basename(path)} is missing from this installation.`,
+      { remedy: 'Run `npm run build`, or install the package again.' }
+    )
+  }
+  return path
+}
+
+function commonFolder(paths: readonly string[]): string {
+  let base = dirname(paths[0] ?? '/')
+  while (base !== '/' && !paths.every(path => path.startsWith(`${base}/`))) base = dirname(base)
+  return base === '/' ? '' : base
+}

@@ -1,0 +1,205 @@
+import { errorMessage } from '../../model/errors.ts'
+import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
+import {
+  detectIsolation,
+  type RunnerIsolation,
+  sandboxCommand,
+  type SandboxCommand,
+  type SandboxedOptions
+} from '../sandbox/isolation.ts'
+import { inMemory, selfTest } from '../self-test.ts'
+import { inputBytes } from '../task-layout.ts'
+import { type QueuedTask, WasmProcess } from './wasm-process.ts'
+
+/** Heap of a runner's own JavaScript. WebAssembly memory and a task's files are outside it. */
+const HEAP_MIB = 128
+
+/** Runners that wait for the next task of their app, beside those with tasks. Each takes some 50 MiB. */
+const MOST_IDLE = 4
+
+/**
+ * Memory for those that wait, bytes for each lent slot, beside the one with the latest task. No task is charged for it.
+ */
+const MOST_IDLE_BYTES = 128 * 1024 * 1024
+
+/** After this many failed starts in a row, the tasks that wait fail. */
+const MAX_FAILED_STARTS = 3
+
+/**
+ * Runs `wasm` blocks: WASI preview 1 commands, each task in a fresh instance. A runner process serves many tasks of one
+ * app, and is replaced when it misbehaves: through a hole in V8 an app could read and change the work of the next.
+ */
+export async function createWasmExecutor(options: SandboxedOptions): Promise<Executor> {
+  const isolation = options.isolation ?? (await detectIsolation())
+  const command = await sandboxCommand({
+    kind: 'wasm-runner',
+    isolation,
+    nodeFlags: [`--max-old-space-size=${HEAP_MIB}`],
+    ...(options.log === undefined ? {} : { log: options.log })
+  })
+  return new WasmExecutor(options, isolation, {
+    ...command,
+    ...(options.niceness === undefined ? {} : { niceness: options.niceness })
+  })
+}
+
+/** Copies its input; the source is test/runtime/fixtures/copy.wat. */
+const SELF_TEST_MODULE =
+  'AGFzbQEAAAABHQRgCX9/f39/fn5/fwF/YAR/f39/AX9gAX8AYAAAAooBBBZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXBhdGhfb3BlbgAAFndhc2lfc25hcHNob3RfcHJldmlldzEHZmRfcmVhZAABFndhc2lfc25hcHNob3RfcHJldmlldzEIZmRfd3JpdGUAARZ3YXNpX3NuYXBzaG90X3ByZXZpZXcxCXByb2NfZXhpdAACAwIBAwUDAQACBxMCBm1lbW9yeQIABl9zdGFydAAECowBAYkBAEEFQQBBAEEIQQBCAkIAQQBBEBAABEBBChADC0EGQQBBCEEEQQFCwABCAEEAQRQQAARAQQsQAwtBIEGACDYCAANAQSRBgIAENgIAQRAoAgBBIEEBQRgQAQRAQQwQAwtBGCgCAARAQSRBGCgCADYCAEEUKAIAQSBBAUEcEAIEQEENEAMLDAELCwsLEgEAQQALDGRhdGEuYmluY29weQ=='
+
+class WasmExecutor implements Executor {
+  readonly platform = 'wasm'
+  readonly isolation: RunnerIsolation
+  readonly #command: SandboxCommand
+  readonly #slots: number
+  readonly #lentSlots: () => number
+  readonly #log: (message: string) => void
+  readonly #closing = new AbortController()
+  readonly #processes = new Set<WasmProcess>()
+  readonly #running = new Set<Promise<TaskOutcome>>()
+  /** in the order in which they came, each with the end of its wait for an abort */
+  #waiting = new Map<QueuedTask, () => void>()
+  #failedStarts = 0
+  #expectedApp: string | undefined
+
+  constructor(options: SandboxedOptions, isolation: RunnerIsolation, command: SandboxCommand) {
+    this.isolation = isolation
+    this.#command = command
+    this.#slots = options.slots
+    this.#lentSlots = options.lentSlots ?? (() => options.slots)
+    this.#log = options.log ?? (() => undefined)
+  }
+
+  async selfTest(signal: AbortSignal): Promise<void> {
+    await selfTest(this, inMemory('main.wasm', Buffer.from(SELF_TEST_MODULE, 'base64')), signal)
+  }
+
+  run(task: Task, io: TaskIo): Promise<TaskOutcome> {
+    if (io.signal.aborted || this.#closing.signal.aborted) return Promise.resolve(withoutRun(cancelledFailure()))
+    if (inputBytes(task) > task.limits.memoryMiB * 1024 * 1024)
+      return Promise.resolve(withoutRun(memoryFailure(task.limits, 'its input alone is larger')))
+    const running = new Promise<TaskOutcome>(resolve => this.#enqueue({ task, io, resolve }))
+    this.#running.add(running)
+    void running.then(() => this.#running.delete(running))
+    return running
+  }
+
+  expectTask(appHash: string): Promise<void> {
+    // the next job of an app finds the runner of its last one
+    const hasRunner = appHash === this.#expectedApp && this.#processes.size > 0
+    this.#expectedApp = appHash
+    if (!hasRunner && !this.#closing.signal.aborted) this.#unusedProcess()
+    return Promise.resolve()
+  }
+
+  /** Ends the runners without a task. They start again with the next task. */
+  async setResting(resting: boolean): Promise<void> {
+    if (!resting) return this.#endLargest()
+    await Promise.all(
+      [...this.#processes].filter(process => process.load === 0).map(async process => await process.close())
+    )
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    this.#endWaiting(withoutRun(cancelledFailure()))
+    await Promise.all([...this.#processes].map(process => process.close()))
+    await Promise.all(this.#running)
+  }
+
+  #enqueue(queued: QueuedTask): void {
+    const { signal } = queued.io
+    const onAbort = (): void => {
+      this.#waiting.delete(queued)
+      queued.resolve(withoutRun(cancelledFailure()))
+    }
+    signal.addEventListener('abort', onAbort, { once: true })
+    this.#waiting.set(queued, () => signal.removeEventListener('abort', onAbort))
+    this.#dispatch()
+  }
+
+  #dispatch(): void {
+    for (const [queued, leave] of this.#waiting) {
+      const process = this.#pickProcess(queued.task.bundleKey)
+      if (process === undefined) return
+      this.#waiting.delete(queued)
+      leave()
+      try {
+        process.submit(queued)
+      } catch (error) {
+        queued.resolve(withoutRun(sandboxFailure(errorMessage(error))))
+      }
+    }
+  }
+
+  /** Ends every task that waits. */
+  #endWaiting(outcome: TaskOutcome): void {
+    for (const [queued, leave] of this.#waiting) {
+      leave()
+      queued.resolve(outcome)
+    }
+    this.#waiting.clear()
+  }
+
+  /** An idle runner of the app, else a new one while there may be more, else its one with the shortest line. */
+  #pickProcess(app: string): WasmProcess | undefined {
+    const all = [...this.#processes]
+    const own = all.filter(process => process.app === app && process.hasRoom).sort((a, b) => a.load - b.load)
+    if (all.filter(({ load }) => load > 0).length >= this.#slots) return own.find(({ load }) => load > 0)
+    return own[0]?.load === 0 ? own[0] : this.#unusedProcess()
+  }
+
+  /** A runner that has had no app; it starts where there is none. */
+  #unusedProcess(): WasmProcess {
+    const idle = [...this.#processes].filter(({ load, hasRoom }) => load === 0 && hasRoom)
+    const unused = idle.find(({ app }) => app === undefined)
+    if (unused !== undefined) return unused
+    if (idle.length >= MOST_IDLE) void idle[0]?.close()
+    const process: WasmProcess = new WasmProcess(
+      this.#command,
+      () => {
+        this.#failedStarts = 0
+        this.#dispatch()
+        this.#endLargest(process)
+      },
+      (unstarted, error) => {
+        this.#processes.delete(process)
+        this.#queueAgain(unstarted, error)
+      }
+    )
+    this.#processes.add(process)
+    return process
+  }
+
+  /** Ends runners without a task, the largest first, until the others take little. */
+  #endLargest(latest?: WasmProcess): void {
+    const idle = [...this.#processes].filter(process => process !== latest && process.load === 0 && process.hasRoom)
+    let bytes = idle.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
+    for (const process of idle.sort((a, b) => b.memoryBytes - a.memoryBytes)) {
+      if (bytes <= MOST_IDLE_BYTES * this.#lentSlots()) return
+      bytes -= process.memoryBytes
+      void process.close()
+    }
+  }
+
+  #queueAgain(tasks: readonly QueuedTask[], error: Error | undefined): void {
+    if (error !== undefined) this.#log(`A WebAssembly runner did not start: ${error.message}`)
+    if (this.#closing.signal.aborted) {
+      for (const queued of tasks) queued.resolve(withoutRun(cancelledFailure()))
+      return
+    }
+    if (error !== undefined && ++this.#failedStarts >= MAX_FAILED_STARTS) {
+      this.#failedStarts = 0
+      const outcome = withoutRun(sandboxFailure(error.message))
+      for (const queued of tasks) queued.resolve(outcome)
+      this.#endWaiting(outcome)
+      return
+    }
+    const later = this.#waiting
+    this.#waiting = new Map()
+    for (const queued of tasks) this.#enqueue(queued)
+    this.#waiting = new Map([...this.#waiting, ...later])
+    this.#dispatch()
+  }
+}

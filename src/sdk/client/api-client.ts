@@ -1,0 +1,308 @@
+import { type IncomingMessage, type OutgoingHttpHeaders, request as httpRequest } from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { pipeline } from 'node:stream/promises'
+import { createParser, type EventSourceMessage } from 'eventsource-parser'
+import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import type { JobView } from '../../model/job.ts'
+import type { BlobRef } from '../../model/services.ts'
+import { linesIn } from '../../fs/text-lines.ts'
+import { BEAT_MS } from '../../server/api/lasting-answer.ts'
+import { type Endpoint, hasStopped } from '../../server/api/endpoint.ts'
+import { ANSWER_BYTES, AnswerRoom } from './answer-room.ts'
+
+interface Refusal {
+  readonly code?: unknown
+  readonly message?: unknown
+  readonly remedy?: unknown
+}
+
+interface Message {
+  readonly headers?: OutgoingHttpHeaders
+  readonly body?: string | AsyncIterable<Uint8Array>
+  readonly signal?: AbortSignal | undefined
+  /**
+   * longest silence before the connection counts as dead, milliseconds; default: none, because some answers take long
+   */
+  readonly silenceMs?: number
+}
+
+/** Servers say something in lasting answers at least every `BEAT_MS`, so after this silence the connection is dead. */
+const SILENCE_MS = 4 * BEAT_MS
+
+const CERTIFICATE_ERRORS = /CERT|SELF_SIGNED|UNABLE_TO_(GET|VERIFY)/
+
+/** Talks to a node's HTTP API. Every refusal becomes the NightshiftError it was. */
+export class ApiClient {
+  readonly #endpoint: Endpoint
+  readonly #role: 'coordinator' | 'worker' | 'node'
+
+  readonly #signal: AbortSignal | undefined
+
+  /** @param signal ends every request that has no signal of its own */
+  constructor(endpoint: Endpoint, role: 'coordinator' | 'worker' | 'node' = 'coordinator', signal?: AbortSignal) {
+    this.#endpoint = endpoint
+    this.#role = role
+    this.#signal = signal
+  }
+
+  get url(): string {
+    return this.#endpoint.url
+  }
+
+  get pageUrl(): string {
+    return this.#endpoint.pageUrl ?? this.url
+  }
+
+  /** The data folder of a coordinator of this user on this machine. */
+  get dataDir(): string | undefined {
+    return this.#endpoint.dataDir
+  }
+
+  /** It is where `login` or an address led: its machines may be anybody's. */
+  get isElsewhere(): boolean {
+    const { dataDir, pid } = this.#endpoint
+    return dataDir === undefined && pid === undefined
+  }
+
+  /** The same client for work that ends with this signal. */
+  within(signal: AbortSignal): ApiClient {
+    return new ApiClient(this.#endpoint, this.#role, signal)
+  }
+
+  /** Memory for its answers. A node of this user may take any. */
+  room(mostBytes = ANSWER_BYTES): AnswerRoom {
+    return new AnswerRoom(this.isElsewhere ? mostBytes : Infinity)
+  }
+
+  /** @param room for a long answer, or for several that are kept together */
+  async get<T>(path: string, room = this.room()): Promise<T> {
+    return await answerOf<T>(await this.#request('GET', path), room)
+  }
+
+  async delete(path: string): Promise<void> {
+    ;(await this.#request('DELETE', path)).resume()
+  }
+
+  async post<T>(path: string, body?: unknown): Promise<T> {
+    return await answerOf<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), this.room())
+  }
+
+  async patch<T>(path: string, body: unknown): Promise<T> {
+    return await answerOf<T>(await this.#request('PATCH', path, jsonOf(body)), this.room())
+  }
+
+  async put<T>(path: string, body?: unknown): Promise<T> {
+    return await answerOf<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
+  }
+
+  /** True when the coordinator has this content already. */
+  async hasContent(sha256: string): Promise<boolean> {
+    const response = await this.#send('HEAD', `/v1/computing/content/${sha256}`)
+    response.resume()
+    return response.statusCode === 200
+  }
+
+  async upload(data: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<BlobRef> {
+    return await this.putStream<BlobRef>('/v1/computing/content', data, signal)
+  }
+
+  /** Sends a body of any length as it is read. */
+  async putStream<T>(path: string, data: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<T> {
+    const headers = { 'content-type': 'application/octet-stream' }
+    return await answerOf<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
+  }
+
+  /** Content from byte `start` on. */
+  async download(
+    file: Pick<FileRef, 'sha256'>,
+    start: number,
+    signal?: AbortSignal
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const response = await this.#request('GET', `/v1/computing/content/${file.sha256}`, {
+      headers: start > 0 ? { range: `bytes=${start}-` } : {},
+      signal
+    })
+    return bodyOf(response, signal)
+  }
+
+  /** The body of an answer as it comes. */
+  async stream(path: string, signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    return bodyOf(await this.#request('GET', path, { signal }), signal)
+  }
+
+  /** The job at every change, the last time when it has ended. */
+  async *events(jobId: string, signal?: AbortSignal): AsyncGenerator<JobView> {
+    const response = await this.#request('GET', `/v1/computing/jobs/${jobId}/events`, { signal, silenceMs: SILENCE_MS })
+    const views: JobView[] = []
+    const parser = createParser({ onEvent: (event: EventSourceMessage) => views.push(parsed<JobView>(event.data)) })
+    const room = this.room()
+    for await (const text of textOf(response, room, signal)) {
+      parser.feed(text)
+      if (views.length > 0) room.clear()
+      yield* views.splice(0)
+    }
+  }
+
+  /** Lines of newline-delimited JSON, in a lasting answer. */
+  async *lines<T>(path: string, signal?: AbortSignal): AsyncGenerator<T> {
+    const response = await this.#request('GET', path, { signal, silenceMs: SILENCE_MS })
+    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
+  }
+
+  /** Lines of text as they are sent. */
+  async *textLines(path: string, signal?: AbortSignal): AsyncGenerator<string> {
+    yield* linesOf(await this.#request('GET', path, { signal }), this.room(), signal)
+  }
+
+  /** The same in answer to a request with a body. */
+  async *postLines<T>(path: string, body: unknown, signal?: AbortSignal): AsyncGenerator<T> {
+    const response = await this.#request('POST', path, { ...jsonOf(body), signal, silenceMs: SILENCE_MS })
+    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
+  }
+
+  async #request(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
+    const response = await this.#send(method, path, message)
+    const status = response.statusCode ?? 0
+    if (status >= 200 && status < 300) return response
+    const { error } = await answerOf<{ error?: Refusal | null }>(response, this.room()).catch(() => ({
+      error: undefined
+    }))
+    const { code, message: text, remedy } = error ?? {}
+    if (typeof code === 'string' && typeof text === 'string')
+      throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
+    // the HTTP layer of a node that is stopping says so before any of its routes can
+    if (status === 503) throw this.#noAnswer('it is stopping')
+    throw strange(`${status} to ${method} ${path}`)
+  }
+
+  async #send(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
+    const signal = message.signal ?? this.#signal
+    // what listens at its port now must not get the token, nor the secrets and files that follow it
+    if (hasStopped(this.#endpoint)) throw this.#noAnswer('it has stopped')
+    try {
+      return await sent(this.#endpoint, method, path, { ...message, signal })
+    } catch (error) {
+      signal?.throwIfAborted()
+      if (error instanceof NightshiftError) throw error
+      if (CERTIFICATE_ERRORS.test((error as NodeJS.ErrnoException).code ?? ''))
+        throw new NightshiftError('NS_E_PROTOCOL', `${this.url} cannot prove who it is: ${errorMessage(error)}`, {
+          remedy: 'if its certificate is its own, copy that here and log in with --ca FILE; else check the address',
+          cause: error
+        })
+      throw this.#noAnswer(errorMessage(error), error)
+    }
+  }
+
+  #noAnswer(why: string, cause?: unknown): NightshiftError {
+    return new NightshiftError(
+      this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
+      `the ${this.#role} at ${this.#endpoint.url} does not answer: ${why}`,
+      {
+        remedy:
+          this.#role === 'coordinator'
+            ? 'start it again; its jobs go on where they were'
+            : 'start it again; it goes on where it was',
+        cause
+      }
+    )
+  }
+}
+
+function jsonOf(body: unknown): Message {
+  return { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
+}
+
+/** Sends a request, and resolves with the answer as soon as its head is there. `fetch` would give up after 300 s. */
+async function sent(
+  { url, token, ca }: Endpoint,
+  method: string,
+  path: string,
+  { headers, body, signal, silenceMs }: Message
+): Promise<IncomingMessage> {
+  return await new Promise((resolve, reject) => {
+    const request = (url.startsWith('https:') ? httpsRequest : httpRequest)(url + path, {
+      method,
+      ...(ca === undefined ? {} : { ca }),
+      headers: { ...headers, authorization: `Bearer ${token}` },
+      ...(signal === undefined ? {} : { signal })
+    })
+    request.once('response', resolve)
+    // without a listener there would be neither an answer nor an error
+    request.once('upgrade', (_, socket) => {
+      socket.destroy()
+      reject(strange(`101 to ${method} ${path}`))
+    })
+    // an error after the answer has begun is met by the reader of its body
+    request.on('error', reject)
+    if (silenceMs !== undefined)
+      request.setTimeout(silenceMs, () => request.destroy(new Error(`nothing came for ${silenceMs / 1000} s`)))
+    if (body === undefined || typeof body === 'string') request.end(body)
+    else pipeline(readable(body), request).catch(reject)
+  })
+}
+
+/** Marks errors of the data itself, which must not look like errors of the connection. */
+async function* readable(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* data
+  } catch (error) {
+    throw asNightshiftError(error, 'NS_E_INPUT_UNREADABLE')
+  }
+}
+
+async function answerOf<T>(response: IncomingMessage, room: AnswerRoom): Promise<T> {
+  let text = ''
+  for await (const part of textOf(response, room)) text += part
+  return parsed<T>(text)
+}
+
+/** Every answer is a JSON object; what answers something else is not a coordinator. */
+function parsed<T>(text: string): T {
+  let value: unknown
+  try {
+    value = JSON.parse(text)
+  } catch {
+    value = undefined
+  }
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    throw strange(JSON.stringify(text.slice(0, 80)))
+  return value as T
+}
+
+function strange(what: string): NightshiftError {
+  return new NightshiftError(
+    'NS_E_PROTOCOL',
+    `what answers for the coordinator answered ${what}, which no coordinator does`,
+    { remedy: 'check that the coordinator runs the same version, and that nothing else listens on its port' }
+  )
+}
+
+async function* linesOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
+  for await (const line of linesIn(textOf(response, room, signal))) {
+    room.clear()
+    if (line !== '') yield line
+  }
+}
+
+async function* textOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
+  const decoder = new TextDecoder()
+  for await (const part of bodyOf(response, signal)) {
+    const text = decoder.decode(part, { stream: true })
+    room.take(text)
+    yield text
+  }
+}
+
+async function* bodyOf(response: IncomingMessage, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  try {
+    yield* response as AsyncIterable<Uint8Array>
+  } catch (error) {
+    signal?.throwIfAborted()
+    throw new NightshiftError(
+      'NS_E_NO_COORDINATOR',
+      `the coordinator broke off in the middle of its answer: ${errorMessage(error)}`,
+      { remedy: 'start it again if it has ended; its jobs go on where they were', cause: error }
+    )
+  }
+}

@@ -1,0 +1,126 @@
+import { constants } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import type { LogLine } from '../../coordinator/io/job-logs.ts'
+import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import type { JobView } from '../../model/job.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+import { isHidden, keptName } from '../../model/paths.ts'
+import { ledByLink } from '../../fs/folder-files.ts'
+import { checkHardLinks } from '../../fs/hard-links.ts'
+import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../fs/other-users.ts'
+import { followJob, followLogs, type Following } from './follow.ts'
+import type { Nightshift } from './nightshift.ts'
+
+/** A job that runs, or has run. It can be followed over breaks of the connection and restarts of the coordinator. */
+export class JobHandle {
+  readonly id: string
+  readonly #nightshift: Nightshift
+
+  constructor(nightshift: Nightshift, id: string) {
+    this.#nightshift = nightshift
+    this.id = id
+  }
+
+  /** The job as it is now. */
+  async status(): Promise<JobView> {
+    return await this.#nightshift.jobs.get(this.id)
+  }
+
+  /** The job after every change, the last time when it has ended. */
+  events(signal?: AbortSignal): AsyncGenerator<JobView> {
+    return followJob(this.id, this.#following(signal))
+  }
+
+  /** What its tasks print, until it has ended. */
+  logs(signal?: AbortSignal): AsyncGenerator<LogLine> {
+    return followLogs<LogLine>(`/v1/computing/jobs/${this.id}/logs?follow=true`, this.#following(signal))
+  }
+
+  /**
+   * Waits until the job has its result.
+   * @throws the error of a job that failed, or NS_E_ABORTED when somebody ended it
+   */
+  async wait(signal?: AbortSignal): Promise<JobView> {
+    let last: JobView | undefined
+    for await (last of this.events(signal));
+    if (last?.state === 'COMPLETED') return last
+    const { code, message, remedy } = last?.error ?? { code: 'NS_E_ABORTED', message: `job ${this.id} was ended` }
+    throw new NightshiftError(code as ErrorCode, message, remedy === undefined ? {} : { remedy })
+  }
+
+  /** Waits for the job, and gives its output files. Throws as `wait` does. */
+  async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
+    await this.wait(signal)
+    const files = await this.#nightshift.jobs.outputs(this.id)
+    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: keptName(file.path) }))
+  }
+
+  /** Ends the job; what was not spent comes back. */
+  async abort(): Promise<void> {
+    await this.#nightshift.jobs.abort(this.id)
+  }
+
+  #following(signal: AbortSignal | undefined): Following {
+    return { connect: this.#nightshift.reconnect, signal }
+  }
+}
+
+/** A file of a job's output. */
+export class ResultFile {
+  /** relative path, such as `part-1/words.txt`; a `.git` or `HEAD`, which git would obey, has the ending `.off` */
+  readonly name: string
+  readonly size: number
+  readonly sha256: string
+  readonly #nightshift: Nightshift
+
+  constructor(nightshift: Nightshift, { path, size, sha256 }: FileRef) {
+    this.#nightshift = nightshift
+    this.name = path
+    this.size = size
+    this.sha256 = sha256
+  }
+
+  /** Its content as it comes. */
+  async read(signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    return await this.#nightshift.download(this, 0, signal)
+  }
+
+  async text(): Promise<string> {
+    const parts: Uint8Array[] = []
+    for await (const part of await this.read()) parts.push(part)
+    return Buffer.concat(parts).toString('utf8')
+  }
+
+  /**
+   * Writes it to a file; missing folders are made.
+   * @throws NS_E_PATH_UNSAFE if the file is a symlink, if one in the part of the path that the job chose leads
+   * elsewhere, or if another user was first to create a part of the path in a directory like /tmp
+   */
+  async save(named: string, signal?: AbortSignal): Promise<void> {
+    const path = resolve(named)
+    // In `save(`out/${file.name}`)` the program chose `out`, and the job the rest.
+    if (path.endsWith(`/${this.name}`)) {
+      const root = new RootedDir(path.slice(0, -this.name.length))
+      const located = root.confine(this.name)
+      if (isHidden(root.display(located)) && !isHidden(this.name)) throw ledByLink(named, located)
+    }
+    await makeFolders(dirname(path))
+    await checkHardLinks([path])
+    const file = await withHeldFolder(path, async held => await openNoPipe(held, REPLACING)).catch((error: unknown) => {
+      if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })
+    })
+    try {
+      // not earlier, or another user could make it meanwhile
+      await checkOwner(path)
+      await pipeline(await this.read(signal), file.createWriteStream())
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+/** A link may have come with the folder of a stranger, and the job chooses the names of its files. */
+const REPLACING = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW

@@ -1,0 +1,93 @@
+import { pipe } from 'it-pipe'
+import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { SourceFile } from '../../model/block.ts'
+import type { FileRef } from '../../model/files.ts'
+import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
+import { openChecked } from '../../fs/other-users.ts'
+import type { ApiClient } from './api-client.ts'
+import { placeFile } from './lent-file.ts'
+
+/** What is told of the bytes of an upload, for a command that shows them. */
+export interface UploadCounter {
+  /** counts what flows through */
+  readonly count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
+  /** counts bytes that are there already */
+  readonly skip: (bytes: number) => void
+}
+
+/**
+ * Uploads a file unless the coordinator has it. To see that it is read once, which takes a small part of the time. A
+ * coordinator on this machine reads a large file where it is, and hashes it while the job runs.
+ */
+export async function uploadFile(
+  client: ApiClient,
+  file: SourceFile,
+  signal: AbortSignal | undefined,
+  counter: UploadCounter = { count: data => data, skip: () => undefined }
+): Promise<FileRef> {
+  const lent = await placeFile(client.dataDir, file)
+  let isTaken = false
+  try {
+    const unhashed = await lent?.give(client)
+    if (unhashed !== undefined) {
+      isTaken = true
+      counter.skip(file.size)
+      return { path: file.path, ...unhashed }
+    }
+    // a hash is as good as the file where the coordinator has that
+    const sha256 =
+      file.hostPath === undefined
+        ? await pipe(abortable(file.open(), signal), sha256Of)
+        : await fileSha256(file.hostPath, signal, openChecked)
+    const ref = { path: file.path, size: file.size, sha256 }
+    const isThere = await client.hasContent(sha256)
+    isTaken = !isThere && (await lent?.give(client, sha256)) !== undefined
+    if (isThere || isTaken) {
+      counter.skip(file.size)
+      return ref
+    }
+  } finally {
+    if (!isTaken) await lent?.remove()
+  }
+  return { path: file.path, ...(await client.upload(counter.count(file.open()), signal)) }
+}
+
+async function* abortable(data: AsyncIterable<Uint8Array>, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  for await (const part of data) {
+    signal?.throwIfAborted()
+    yield part
+  }
+}
+
+/** Uploads a block with its files. With `register` jobs can use it by its tag, `replace` takes the tag of another. */
+export async function uploadBlock(
+  client: ApiClient,
+  folder: BlockFolder,
+  register: boolean | 'replace',
+  signal?: AbortSignal
+): Promise<{ readonly hash: string; readonly tag: string }> {
+  const { manifest, files, paramsSchema } = folder.block
+  const { credentials } = folder
+  for (const file of files) if (!(await client.hasContent(file.sha256))) await client.upload(folder.open(file), signal)
+  return await client.post('/v1/dev/blocks', {
+    manifest,
+    files,
+    ...(paramsSchema === undefined ? {} : { paramsSchema }),
+    register: register !== false,
+    replace: register === 'replace',
+    ...(credentials === undefined ? {} : { credentials })
+  })
+}
+
+/** Uploads a block, and the template that comes with it, so that jobs can name both. Another of its id stays. */
+export async function pushBlock(
+  client: ApiClient,
+  folder: BlockFolder,
+  register: true | 'replace'
+): Promise<{ readonly hash: string; readonly tag: string; readonly isTemplateStored: boolean }> {
+  const pushed = await uploadBlock(client, folder, register)
+  if (folder.template === undefined) return { ...pushed, isTemplateStored: false }
+  const path = `/v1/dev/blocks/${encodeURIComponent(pushed.tag)}/template`
+  const { isStored } = await client.post<{ readonly isStored: boolean }>(path, folder.template)
+  return { ...pushed, isTemplateStored: isStored }
+}

@@ -1,0 +1,86 @@
+import type { Server, Socket } from 'node:net'
+import { closeByReset } from '../../util/http/close-by-reset.ts'
+import { mostOwnFiles } from '../../util/open-files.ts'
+
+/**
+ * Connections at a time: more would take the node's file descriptors, and it waits when its database gets none. It may
+ * have three servers, and a file open for each connection.
+ */
+const MOST = Math.min(512, Math.floor(mostOwnFiles() / 8))
+/** Most connections of one user who has shown a token. */
+const MOST_OF_ONE = MOST / 2
+/** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */
+const MOST_OF_USERS = (MOST * 7) / 8
+
+type Ends = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
+
+/** Names a connection by its two ends, which the encrypted connection within it shares. */
+const nameOf = ({ remoteAddress, remotePort, localAddress, localPort }: Ends): string =>
+  [remoteAddress, remotePort, localAddress, localPort].join()
+
+/**
+ * Limits the connections of a server. When there are too many, the oldest one closes whose last request has shown no
+ * valid token. So a stranger can fill the server, but can keep out other strangers only. One user gets at most half of
+ * the connections, and where users have too many together, the one who has most loses one.
+ */
+export class ConnectionLimit {
+  /** by name, each with those among which it counts */
+  readonly #open = new Map<string, { readonly socket: Socket; among: Set<Socket> }>()
+  readonly #strangers = new Set<Socket>()
+  readonly #known = new Map<string, Set<Socket>>()
+  #count = 0
+  #most = MOST
+
+  constructor(server: Server) {
+    server.on('connection', socket => this.#add(socket))
+  }
+
+  /**
+   * Says who asks on a connection now. A proxy uses one for many, and a stranger would get the places of users.
+   * @param who the id of a user; undefined until the request has shown a valid token
+   */
+  know(ends: Ends, who: string | undefined): void {
+    const connection = this.#open.get(nameOf(ends))
+    if (connection === undefined || connection.socket.destroyed) return
+    const own = who === undefined ? this.#strangers : (this.#known.get(who) ?? new Set<Socket>())
+    // a stranger gets no younger by asking
+    if (own === connection.among) return
+    connection.among.delete(connection.socket)
+    connection.among = own.add(connection.socket)
+    if (who === undefined) return
+    this.#known.set(who, own)
+    for (const [user, { size }] of this.#known) if (size === 0) this.#known.delete(user)
+    if (own.size > MOST_OF_ONE) return endOldest(own)
+    const users = [...this.#known.values()]
+    if (users.reduce((sum, { size }) => sum + size, 0) > MOST_OF_USERS)
+      endOldest(users.reduce((most, other) => (other.size > most.size ? other : most)))
+  }
+
+  /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */
+  endStrangers(): void {
+    this.#most = 0
+    for (const socket of this.#strangers) socket.destroy()
+  }
+
+  #add(socket: Socket): void {
+    const name = nameOf(socket)
+    const connection = { socket, among: this.#strangers.add(socket) }
+    this.#open.set(name, connection)
+    // the last answers of a server that closes are still to arrive
+    closeByReset(socket, () => this.#most > 0)
+    socket.once('close', () => {
+      this.#count--
+      connection.among.delete(socket)
+      if (this.#open.get(name) === connection) this.#open.delete(name)
+    })
+    if (++this.#count > this.#most) endOldest(this.#strangers)
+  }
+}
+
+function endOldest(sockets: Set<Socket>): void {
+  const [oldest] = sockets
+  if (oldest === undefined) return
+  // its event comes later, and hundreds of requests can come before it
+  sockets.delete(oldest)
+  oldest.destroy()
+}

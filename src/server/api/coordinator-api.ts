@@ -1,0 +1,235 @@
+import { join } from 'node:path'
+import helmet from '@fastify/helmet'
+import rateLimit from '@fastify/rate-limit'
+import swagger from '@fastify/swagger'
+import files from '@fastify/static'
+import type { TSchema } from '@sinclair/typebox'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import { legacyCoordinatorRoutes } from '../../compat/http/coordinator.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { OWNER, rightEnded, type User } from '../service/people.ts'
+import type { Service } from '../service/service.ts'
+import type { Session } from '../service/sessions.ts'
+import type { Logger } from '../../util/logger.ts'
+import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { describeAll, describeBase, DOCUMENT } from './description.ts'
+import { coordinatorMetrics } from './metrics.ts'
+import { asksForSignature, rateLimits } from './rate-limits.ts'
+import { accountRoutes } from './routes/accounts.ts'
+import { blockRoutes } from './routes/blocks.ts'
+import { commandRoutes } from './routes/commands.ts'
+import { type Routes, routesAbout } from './routes/common-schemas.ts'
+import { contentRoutes } from './routes/content.ts'
+import { dataRoutes } from './routes/data.ts'
+import { imageRoutes } from './routes/images.ts'
+import { jobDetailRoutes } from './routes/job-details.ts'
+import { jobRoutes } from './routes/jobs.ts'
+import { profileRoutes } from './routes/profiles.ts'
+import { ledgerRoutes } from './routes/ledger.ts'
+import { fileLinks, type Signed } from './routes/links.ts'
+import { liveRoutes } from './routes/live.ts'
+import { logRoutes } from './routes/logs.ts'
+import { machineRoutes } from './routes/machines.ts'
+import { mapRoute } from './routes/map.ts'
+import { pageRoutes } from './routes/page.ts'
+import { sampleRoutes } from './routes/sample.ts'
+import { type PageAccess, pageSessionRoutes, sessionOf } from './routes/sessions.ts'
+import { balanceRoute, walletRoutes } from './routes/wallet.ts'
+import { webhookRoutes } from './routes/webhooks.ts'
+import { createServer, credentialOf, isSameToken, needsNoToken, type RemoteAccess, requireOwnName } from './server.ts'
+import { tolerantInput, unknownFields } from './tolerant-input.ts'
+import { queueRequests } from './user-queues.ts'
+
+declare module 'fastify' {
+  interface FastifyRequest {
+    /** who asks; not set on public routes */
+    user: User
+    /** fields of the body that this API does not know, in words */
+    ignored: string
+    /** the API key of the request, or the one that its token or session was made with */
+    keyId: string | undefined
+    tokenId: string | undefined
+  }
+  interface FastifyContextConfig {
+    /** needs no token; it is protected in another way, or has nothing to protect */
+    isPublic?: boolean
+    /** only for administrators */
+    isForAdmins?: boolean
+    /** its body is read as it comes */
+    isStream?: boolean
+  }
+}
+
+/** What routes are about, and what adds them. */
+type Group = readonly [tag: string, ...((server: Routes, service: Service) => void)[]]
+const COMPUTING: readonly Group[] = [
+  // published clients ask for their balance here too
+  ['wallet', (server, service) => balanceRoute(server, service, '/wallet/balance')],
+  ['jobs', jobRoutes, jobDetailRoutes],
+  ['data', dataRoutes],
+  ['jobs', logRoutes],
+  ['data', contentRoutes],
+  ['machines', machineRoutes],
+  ['jobs', webhookRoutes, liveRoutes, sampleRoutes]
+]
+/** The published bases. `customer` is the older name of `computing`. */
+const ROUTES: Readonly<Record<string, readonly Group[]>> = {
+  computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes]],
+  customer: COMPUTING,
+  auth: [['account', accountRoutes]],
+  dev: [['blocks', blockRoutes, imageRoutes]],
+  wallet: [['wallet', walletRoutes, ledgerRoutes]]
+}
+
+/** The HTTP API of a coordinator, for people and programs; it does not listen yet. */
+export function createCoordinatorApi(
+  service: Service,
+  {
+    log,
+    localToken,
+    remote: given
+  }: { readonly log: Logger; readonly localToken: string; readonly remote?: RemoteAccess }
+): FastifyInstance {
+  const remote = given ?? {}
+  const server = createServer('coordinator', log, remote)
+  if (remote.tls === undefined && remote.proxy !== undefined) requireProxy(server, remote.proxy)
+  server.decorateRequest('user')
+  server.decorateRequest('ignored', '')
+  server.decorateRequest('keyId')
+  server.decorateRequest('tokenId')
+  server.register(swagger, { openapi: DOCUMENT })
+  server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
+  server.register(rateLimit, rateLimits(service, localToken))
+  server.register(files, { root: join(PROGRAM_FOLDER, 'dist/static/docs'), prefix: '/docs/' })
+  pageRoutes(server, 'coordinator')
+  const page = pageAccess(service)
+  const requireRights = async (request: FastifyRequest): Promise<void> => {
+    if (needsNoToken(request)) {
+      // a signed link is as good as a token
+      if (given === undefined && !asksForSignature(request)) await requireOwnName(request)
+      return
+    }
+    const session = sessionOf(request, page)
+    if (session !== undefined && given === undefined) await requireOwnName(request)
+    const { user, keyId, tokenId } =
+      session === undefined ? await whoShows(credentialOf(request), service, localToken) : whoseIs(session, service)
+    request.user = user
+    request.keyId = keyId
+    request.tokenId = tokenId
+    if (request.routeOptions.config.isForAdmins === true && request.user.role !== 'admin')
+      throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
+  }
+  server.addHook('onRequest', requireRights)
+  // again, as a client can hold a request back for as long as it likes, until its key has ended
+  server.addHook('preHandler', requireRights)
+  // else it would get no answer until the disk has space again
+  server.addHook('preHandler', async ({ method }) => {
+    if (method !== 'GET' && method !== 'HEAD') await service.requireSpace()
+  })
+  queueRequests(server)
+  endLostRights(server, service, page)
+  server.addHook('preValidation', async request => {
+    const { body } = request.routeOptions.schema ?? {}
+    // a request without a body is one with an empty body: published clients send either
+    if (body === undefined) return
+    request.body = tolerantInput(body as TSchema, request.body ?? {})
+    request.ignored = unknownFields(body as TSchema, request.body)
+  })
+  legacyCoordinatorRoutes(server, service)
+  server.register(async routes => {
+    for (const [base, groups] of Object.entries(ROUTES)) {
+      for (const [tag, ...parts] of groups)
+        for (const add of parts)
+          routes.register(async scope => add(routesAbout(tag, scope), service), { prefix: `/v1/${base}` })
+      describeBase(routes, base)
+    }
+    routes.register(async scope => pageSessionRoutes(routesAbout('account', scope), page), { prefix: '/v1/auth' })
+    const ownToken = given === undefined ? localToken : undefined
+    for (const prefix of ['/v1/computing', '/v1/customer'])
+      routes.register(async scope => mapRoute(routesAbout('jobs', scope), ownToken), { prefix })
+    metricsRoute(routes, service)
+    describeAll(routes)
+  })
+  return server
+}
+
+/** Figures for Prometheus, where it looks for them. */
+function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {
+  server.get('/metrics', { config: { isForAdmins: true }, schema: { hide: true } }, async (_, reply) => {
+    const metrics = coordinatorMetrics(coordinator)
+    return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
+  })
+}
+
+function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
+  return {
+    sessions,
+    nodeId: coordinator.status().peerId,
+    isStill: ({ userId, keyId }) => people.isStill(people.user(userId), keyId),
+    whoAsks: ({ user, keyId }) => ({ userId: user.id, ...(keyId === undefined ? {} : { keyId }) }),
+    userOfKey: apiKey => {
+      const { user, keyId } = people.userOfKey({ apiKey })
+      return { userId: user.id, keyId }
+    }
+  }
+}
+
+/** Time between two looks at those whose requests go on, milliseconds. */
+const LOOK_MS = 2000
+
+/**
+ * Ends a request that goes on after its user lost the right to it, also one by a link of theirs. Even one that only
+ * waits has a place in their queues: a thief could keep them all, long after the key has ended.
+ */
+function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
+  const { people } = service
+  const links = fileLinks(service)
+  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Asking): void => {
+    const { raw } = reply
+    // the reader may have gone before there was an answer
+    if (raw.destroyed) return
+    const session = sessionOf(request, page)
+    const looking = setInterval(() => {
+      if (people.isStill(user, keyId) && !people.isSignedOut(tokenId) && sessionOf(request, page) === session) return
+      // an upload would go on while its sender does not read the refusal
+      if (raw.headersSent || request.routeOptions.config.isStream === true) raw.destroy()
+      else void reply.header('connection', 'close').send(rightEnded())
+    }, LOOK_MS)
+    raw.once('close', () => clearInterval(looking))
+  }
+  server.addHook('onRequest', async (request, reply) => {
+    if (!needsNoToken(request)) watch(request, reply, request)
+  })
+  server.addHook('preHandler', async (request, reply) => {
+    if (asksForSignature(request)) watch(request, reply, links.check(request, request.query as Signed))
+  })
+}
+
+interface Asking {
+  readonly user: User
+  readonly keyId?: string | undefined
+  readonly tokenId?: string | undefined
+}
+
+/** A session ends with the key that began it. */
+function whoseIs({ userId, keyId }: Session, { people }: Service): Asking {
+  const user = keyId === undefined ? people.user(userId) : people.userOfKey({ keyId }).user
+  if (user.disabled !== true) return { user, keyId }
+  throw new NightshiftError('NS_E_UNAUTHORIZED', `${user.id} may not sign in any more`, {
+    remedy: 'ask an administrator of the coordinator'
+  })
+}
+
+/** Keys may come without encryption only from the proxy, which has decrypted them. */
+function requireProxy(server: FastifyInstance, proxy: string): void {
+  server.addHook('onRequest', async ({ socket }) => {
+    if (socket.remoteAddress?.replace(/^::ffff:/, '') !== proxy)
+      throw new NightshiftError('NS_E_FORBIDDEN', 'requests to this address must come through its proxy', {
+        remedy: 'ask the operator of the coordinator for its public address'
+      })
+  })
+}
+
+async function whoShows(credential: string, { people }: Service, localToken: string): Promise<Asking> {
+  return isSameToken(credential, localToken) ? { user: people.user(OWNER) } : await people.authenticate(credential)
+}

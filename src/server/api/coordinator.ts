@@ -1,0 +1,91 @@
+import { loadBank } from '../../compat/bank/coordinator.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { type CoordinatorOptions, startCoordinator } from '../../node/coordinator-node.ts'
+import { listenOnLastingPort } from '../../node/listen-port.ts'
+import type { Service } from '../service/service.ts'
+import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
+import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
+import { createCoordinatorApi } from './coordinator-api.ts'
+
+export interface ServedCoordinatorOptions extends CoordinatorOptions {
+  /** 0 takes a free port; without it the API has the same port at every start */
+  readonly apiPort?: number
+  /** where other machines reach the API too; without it only this machine does */
+  readonly remoteApi?: RemoteAccess & { readonly host: string; readonly port: number }
+  /** of the metrics page, for Prometheus; none without it */
+  readonly metrics?: MetricsAddress
+}
+
+export interface ServedCoordinator {
+  readonly peerId: string
+  readonly addresses: readonly string[]
+  readonly apiUrl: string
+  /** for other machines */
+  readonly remoteApiUrl?: string
+  /** the port that the API would have, if another program had not taken it */
+  readonly apiPortTaken?: number
+  /** of the connected workers */
+  readonly slots: () => number
+  /** trusts a worker as one of the owner's, whose work is free; it need not be connected yet */
+  readonly addOwnWorker: (peerId: string) => Promise<void>
+  /** resolves, with the reason, only when the node can no longer work */
+  readonly failed: Promise<Error>
+  readonly close: () => Promise<void>
+}
+
+/**
+ * Starts a coordinator with its HTTP API.
+ * @throws NS_E_DATA_LOCKED when another node uses the data folder
+ * @throws NS_E_DATA_CORRUPT when its database or its ledger is damaged, with a remedy
+ */
+export async function serveCoordinator(options: ServedCoordinatorOptions): Promise<ServedCoordinator> {
+  const { apiPort: port, dataDir, log, metrics } = options
+  const node = await startCoordinator(options, loadBank)
+  const closers = [node.close]
+  const close = async (): Promise<void> => {
+    for (const end of closers.splice(0).reverse()) await end()
+  }
+  try {
+    const token = newLocalToken()
+    const api = createCoordinatorApi(node.service, { log, localToken: token })
+    const listenAt = async (at: number): Promise<RunningServer> => await listen(api, { port: at, dataDir }, token)
+    const { listening: server, taken } =
+      port === undefined ? await listenOnLastingPort(dataDir, listenAt) : { listening: await listenAt(port) }
+    closers.push(server.close)
+    const remote = await listenRemotely(node.service, options)
+    if (remote !== undefined) closers.push(remote.close)
+    if (metrics !== undefined)
+      closers.push(await serveMetrics(metrics, coordinatorMetrics(node.service.coordinator), log))
+    return {
+      peerId: node.peerId,
+      addresses: node.addresses,
+      apiUrl: server.url,
+      ...(remote === undefined ? {} : { remoteApiUrl: remote.url }),
+      ...(taken === undefined ? {} : { apiPortTaken: taken }),
+      slots: () => node.service.coordinator.figures().workers.slots,
+      addOwnWorker: async peerId => await node.service.coordinator.addOwnMachine(peerId),
+      failed: node.failed,
+      close
+    }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}
+
+/** Serves the API to other machines, with people's keys only. */
+async function listenRemotely(
+  service: Service,
+  { remoteApi, log }: ServedCoordinatorOptions
+): Promise<RunningServer | undefined> {
+  if (remoteApi === undefined) return undefined
+  const { host, port, ...remote } = remoteApi
+  // the local token is for commands on this machine only: this server gets another, which is written nowhere
+  const api = createCoordinatorApi(service, { log, localToken: newLocalToken(), remote })
+  const url = await listenAtHost(api, host, port).catch((error: unknown) => {
+    throw new NightshiftError('NS_E_CONFIG', `the API cannot be served at ${host}:${port}: ${errorMessage(error)}`, {
+      remedy: 'choose another port, or an address of this machine, for --api-listen'
+    })
+  })
+  return { url, close: async () => await api.close() }
+}

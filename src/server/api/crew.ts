@@ -1,0 +1,49 @@
+import { availableParallelism, hostname } from 'node:os'
+import { closeExecutors, openExecutors } from '../../runtime/executors.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
+import type { WorkerNode } from '../../node/worker-node.ts'
+import { crewMemberFolder } from '../../util/paths.ts'
+import { type ServedWorkerOptions, serveWorker } from './worker.ts'
+import { GpuPool } from '../../runtime/gpus/pool.ts'
+import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
+
+/** Several workers of one process; each has an identity, a database, connections and an API of its own. */
+interface Crew {
+  readonly workers: readonly { readonly dataDir: string; readonly node: WorkerNode }[]
+  /** resolves with the reason when one of them can no longer serve */
+  readonly failed: Promise<Error>
+  readonly close: WorkerNode['close']
+}
+
+/**
+ * Starts `count` workers that share the sandboxes of this process, for clusters larger than the machine
+ * could hold as processes. As many tasks run at once as there are cores; the others wait in their worker.
+ */
+export async function startCrew(count: number, options: ServedWorkerOptions): Promise<Crew> {
+  const { log, dataDir } = options
+  const atOnce = availableParallelism()
+  const gpus = new GpuPool(await probeGpus())
+  const sandboxes = await openExecutors({ isolation: await detectIsolation(), slots: atOnce, ready: 1, gpus, log })
+  const started = await Promise.allSettled(
+    Array.from({ length: count }, async (_, i) => {
+      const own = crewMemberFolder(dataDir, i)
+      return {
+        dataDir: own,
+        node: await serveWorker({ ...options, name: `${options.name ?? hostname()}-${i + 1}`, dataDir: own, sandboxes })
+      }
+    })
+  )
+  const workers = started.filter(result => result.status === 'fulfilled').map(({ value }) => value)
+  const close: Crew['close'] = async ending => {
+    const ends = await Promise.allSettled(workers.map(async ({ node }) => await node.close(ending)))
+    await closeExecutors(sandboxes)
+    const failed = ends.find(end => end.status === 'rejected')
+    if (failed !== undefined) throw failed.reason
+  }
+  const refused = started.find(result => result.status === 'rejected')
+  if (refused !== undefined) {
+    await close({ drain: false })
+    throw refused.reason
+  }
+  return { workers, failed: Promise.race(workers.map(async ({ node }) => await node.failed)), close }
+}

@@ -1,0 +1,79 @@
+import type { Socket } from 'node:net'
+import type { FastifyReply } from 'fastify'
+import { asNightshiftError, type ErrorCode, errorView, NightshiftError } from '../../model/errors.ts'
+
+const STATUS: Partial<Record<ErrorCode, number>> = {
+  NS_E_JOB_UNKNOWN: 404,
+  NS_E_BLOCK_UNKNOWN: 404,
+  NS_E_BLOB_MISSING: 404,
+  NS_E_USER_UNKNOWN: 404,
+  NS_E_KEY_UNKNOWN: 404,
+  NS_E_UNAUTHORIZED: 401,
+  NS_E_FORBIDDEN: 403,
+  NS_E_JOB_STATE: 400,
+  NS_E_BLOCK_EXISTS: 409,
+  NS_E_TOO_LARGE: 413,
+  NS_E_TOO_OFTEN: 429,
+  NS_E_INTERNAL: 500,
+  NS_E_DATA_CORRUPT: 500,
+  NS_E_DISK: 507
+}
+
+/** Numbers that clients of the published API know, by HTTP status. */
+const PUBLISHED_CODES: Readonly<Record<number, number>> = { 400: 3, 401: 16, 403: 7, 404: 5, 413: 11, 429: 8, 500: 13 }
+
+/** An error as every route answers it: the published fields, and in `error` our stable code and what to do. */
+export function errorBody(error: NightshiftError, status: number): object {
+  return { code: PUBLISHED_CODES[status] ?? 2, message: error.message, details: [], error: errorView(error) }
+}
+
+export async function sendError(error: NightshiftError, reply: FastifyReply): Promise<void> {
+  const status = STATUS[error.code] ?? 400
+  await reply.status(status).send(errorBody(error, status))
+}
+
+/** Errors of the HTTP layer in our own words. */
+export function fromHttp(error: unknown): NightshiftError {
+  const { statusCode, code, message, cause } = error as Partial<Error> & { statusCode?: number; code?: string }
+  if (error instanceof NightshiftError) return error
+  // a client that breaks its upload off is no defect of the node
+  if ((code === 'ABORT_ERR' && cause instanceof NightshiftError) || (code === 'ECONNRESET' && message === 'aborted'))
+    return new NightshiftError('NS_E_ABORTED', 'the request was cut off')
+  if (code === 'FST_ERR_CTP_BODY_TOO_LARGE')
+    return new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large')
+  if (statusCode === 429) return new NightshiftError('NS_E_TOO_OFTEN', 'there were too many requests within a minute')
+  if (statusCode !== undefined && statusCode < 500)
+    return new NightshiftError('NS_E_USAGE', `the request is not valid: ${message ?? ''}`)
+  return asNightshiftError(error)
+}
+
+const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: string]>> = {
+  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'it did not come to its end in time'],
+  HPE_HEADER_OVERFLOW: ['431 Request Header Fields Too Large', 'its headers are too long']
+}
+
+/** Time for a client to read why its request is broken, milliseconds. */
+const LINGER_MS = 2000
+
+/** Bytes that are no HTTP request never reach the framework, so the answer is written by hand. */
+export function answerBrokenRequest({ code = '' }: Error & { readonly code?: string }, socket: Socket): void {
+  // TLS that has failed, or not begun, carries no answer, and would keep all that still comes in memory
+  const isOfHttp = code.startsWith('HPE_') || code in CONNECTION_ERRORS
+  if (!isOfHttp || socket.destroyed || !socket.writable) {
+    socket.destroy()
+    return
+  }
+  const [status, why] = CONNECTION_ERRORS[code] ?? ['400 Bad Request', 'it cannot be read']
+  const body = JSON.stringify(
+    errorBody(new NightshiftError('NS_E_USAGE', `the request is not valid HTTP: ${why}`), Number(status.slice(0, 3)))
+  )
+  socket.end(
+    `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ` +
+      `${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
+  )
+  // the socket is not read any more, so its end would go unseen
+  const linger = setTimeout(() => socket.destroy(), LINGER_MS)
+  socket.once('close', () => clearTimeout(linger))
+  // Node tells only of the first error, and TLS may fail next
+  socket.once('error', () => socket.destroy())
+}

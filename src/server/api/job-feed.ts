@@ -1,0 +1,208 @@
+import type { RunningTask } from '../../coordinator/access/jobs.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { User } from '../service/people.ts'
+import type { Service } from '../service/service.ts'
+import type { FeedFormat } from './lasting-answer.ts'
+import { Rounds } from './rounds.ts'
+import { jobNews } from './routes/job-shapes.ts'
+import { UntoldJobs } from './untold-jobs.ts'
+
+/** Messages of tasks that are kept for a slow reader. */
+const MAX_WAITING = 1000
+/** A reader that leaves more characters for the next round gets no more: jobs can come and go without end. */
+const MAX_WAITING_CHARS = 16 * 1024 * 1024
+/**
+ * Tasks of one job that readers are told of in a round; the others come in the next ones, if they still run. A job may
+ * have hundreds of tasks a second, more than anybody can follow, and hundreds of readers.
+ */
+const TASKS_A_ROUND = 100
+
+/** News of a job or task, as JSON. */
+interface Message {
+  readonly event: 'job' | 'task'
+  readonly text: string
+}
+
+type Messages = readonly (readonly [key: string, message: Message])[]
+
+/** Text that is encoded for one reader at a time, characters. */
+const PIECE_CHARS = 64 * 1024
+
+/** The messages of a round, by the job or task that they are about. A short round is encoded once for all readers. */
+class Round {
+  readonly messages: ReadonlyMap<string, Message>
+  readonly isShort: boolean
+  readonly #encoded = new Map<FeedFormat, Buffer>()
+
+  constructor(messages: ReadonlyMap<string, Message>) {
+    this.messages = messages
+    let chars = 0
+    for (const { text } of messages.values()) chars += text.length
+    this.isShort = chars <= PIECE_CHARS
+  }
+
+  in(format: FeedFormat): Buffer {
+    const encoded = this.#encoded.get(format) ?? encode([...this.messages.values()], format)
+    this.#encoded.set(format, encoded)
+    return encoded
+  }
+}
+
+/**
+ * What a reader was not sent yet: the newest message of each job, and of the tasks that changed last. Readers share the
+ * messages in memory, and only a piece at a time is encoded for each of them.
+ */
+class Backlog {
+  readonly #jobs = new Map<string, Message>()
+  readonly #tasks = new Map<string, Message>()
+  #chars = 0
+  #isLost = false
+
+  get isEmpty(): boolean {
+    return this.#chars === 0
+  }
+
+  add({ messages }: Round): void {
+    this.#isLost ||= this.#chars > MAX_WAITING_CHARS
+    if (this.#isLost) {
+      this.#jobs.clear()
+      return
+    }
+    for (const [key, message] of messages) {
+      const alike = message.event === 'job' ? this.#jobs : this.#tasks
+      this.#drop(alike, key)
+      alike.set(key, message)
+      this.#chars += message.text.length
+    }
+    for (const key of this.#tasks.keys()) {
+      if (this.#tasks.size <= MAX_WAITING) break
+      this.#drop(this.#tasks, key)
+    }
+  }
+
+  #drop(alike: Map<string, Message>, key: string): void {
+    this.#chars -= alike.get(key)?.text.length ?? 0
+    alike.delete(key)
+  }
+
+  take(format: FeedFormat): Buffer | undefined {
+    if (this.#isLost) throw new NightshiftError('NS_E_ABORTED', 'the reader of events is too slow for them')
+    const taken: Message[] = []
+    let chars = 0
+    for (const alike of [this.#jobs, this.#tasks])
+      for (const [key, message] of alike) {
+        if (chars > PIECE_CHARS) break
+        this.#drop(alike, key)
+        taken.push(message)
+        chars += message.text.length
+      }
+    return taken.length === 0 ? undefined : encode(taken, format)
+  }
+}
+
+function encode(messages: readonly Message[], format: FeedFormat): Buffer {
+  const texts = messages.map(({ event, text }) =>
+    format === 'events' ? `event: ${event}\ndata: ${text}\n\n` : `${text}\n`
+  )
+  return Buffer.from(texts.join(''))
+}
+
+/** One who reads the jobs that change. */
+interface JobReader {
+  readonly user: User
+  /** the last round, if the reader was sent everything before it */
+  next: Round | undefined
+  readonly backlog: Backlog
+  readonly take: () => Buffer | undefined
+}
+
+/** Tells readers of the jobs that they may see, after every change, and of the tasks in them. */
+export class JobFeed {
+  readonly #service: Service
+  readonly #rounds: Rounds<JobReader>
+  /** by job: the tasks that readers were told of, as they were then */
+  readonly #tasks = new Map<string, Map<string, RunningTask>>()
+  readonly #untold: UntoldJobs
+
+  constructor(service: Service) {
+    this.#service = service
+    this.#untold = new UntoldJobs(service.coordinator.jobs)
+    this.#rounds = new Rounds(service.coordinator.jobs, (changed, readers) => this.#tell(changed, readers))
+  }
+
+  /** What happens, until the signal aborts. */
+  read(user: User, format: FeedFormat, signal: AbortSignal): AsyncIterable<Uint8Array> {
+    const reader: JobReader = {
+      user,
+      next: undefined,
+      backlog: new Backlog(),
+      take: () => {
+        const round = reader.next
+        reader.next = undefined
+        return round?.in(format) ?? reader.backlog.take(format)
+      }
+    }
+    return this.#rounds.read(reader, signal)
+  }
+
+  #tell(ids: readonly string[], readers: readonly JobReader[]): void {
+    const { jobList } = this.#service
+    if (readers.length === 0) this.#tasks.clear()
+    const news: (readonly [id: string, messages: Messages])[] = []
+    this.#untold.takeRound(ids, id => {
+      const messages = this.#messagesOf(id, readers)
+      news.push([id, messages])
+      return messages.reduce((chars, [, { text }]) => chars + text.length, 0)
+    })
+    const rounds = new Map<string, Round>()
+    for (const reader of readers) {
+      const { user } = reader
+      const round =
+        rounds.get(user.id) ??
+        new Round(new Map(news.flatMap(([id, messages]) => (jobList.isVisible(user, id) ? messages : []))))
+      rounds.set(user.id, round)
+      if (round.messages.size === 0) continue
+      const { next, backlog } = reader
+      const isPrompt = next === undefined && backlog.isEmpty
+      reader.next = isPrompt && round.isShort ? round : undefined
+      if (next !== undefined) backlog.add(next)
+      if (reader.next === undefined) backlog.add(round)
+    }
+  }
+
+  /** The job as it is, and what happened to its tasks since the last time; nothing where it was removed. */
+  #messagesOf(id: string, readers: readonly JobReader[]): Messages {
+    const { jobList } = this.#service
+    if (!jobList.hasStarted(id)) this.#tasks.delete(id)
+    const reader = readers.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
+    if (reader === undefined) return []
+    return [[id, messageOf('job', jobNews(jobList.get(reader.user, id)))], ...this.#taskMessages(id)]
+  }
+
+  #taskMessages(jobId: string): Messages {
+    const running = this.#service.jobList.runningTasks(jobId)
+    const now = new Map(running.map(task => [`${task.id}/${task.attempt}`, task]))
+    const known = this.#tasks.get(jobId) ?? new Map<string, RunningTask>()
+    const ended = [...known]
+      .filter(([key]) => !now.has(key))
+      .map(([key, task]) => [key, { ...task, state: ENDED }] as const)
+    const changed = [...now].filter(([key, { state }]) => known.get(key)?.state !== state)
+    const news = [...ended, ...changed]
+    if (news.length > TASKS_A_ROUND) this.#untold.add(jobId)
+    const told = news.slice(0, TASKS_A_ROUND)
+    for (const [key, task] of told) {
+      if (task.state === ENDED) known.delete(key)
+      else known.set(key, task)
+    }
+    if (known.size === 0) this.#tasks.delete(jobId)
+    else this.#tasks.set(jobId, known)
+    return told.map(([key, task]) => [key, messageOf('task', { ...task, jobId })])
+  }
+}
+
+const ENDED = 'ENDED'
+
+const messageOf = (event: Message['event'], data: object): Message => ({
+  event,
+  text: JSON.stringify({ result: { event, data: { '@type': `type.googleapis.com/bytenite.${event}`, ...data } } })
+})

@@ -1,0 +1,370 @@
+import { Readable } from 'node:stream'
+import { StringDecoder } from 'node:string_decoder'
+import { Type } from '@sinclair/typebox'
+import { blockArchive, withBlockArchive } from '../../../data/blocks/block-archive.ts'
+import { type BlockFolder, readBlock } from '../../../data/blocks/block-folder.ts'
+import { normaliseTemplate } from '../../../data/blocks/template.ts'
+import type { ContentAccess } from '../../../coordinator/access/content.ts'
+import type { PushedBlock } from '../../../coordinator/io/block-registry.ts'
+import { builtinEngines, type Engine } from '../../../data/engines/engines.ts'
+import { askedForBy, type Manifest, ManifestSchema } from '../../../model/block.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import { FileRefSchema } from '../../../model/files.ts'
+import type { OwnedBlock } from '../../service/catalog.ts'
+import { OWNER, type User } from '../../service/people.ts'
+import type { Service } from '../../service/service.ts'
+import type { Orderings } from '../../service/sorting.ts'
+import { type StoredTemplate, TEMPLATE_ORDERINGS } from '../../service/templates.ts'
+import { deadline } from '../../../util/deadline.ts'
+import { readerGone, takeLongBodies } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
+import {
+  ById,
+  DONE,
+  Free,
+  GenericResponse,
+  PageQuery,
+  Pagination,
+  paged,
+  timeOf,
+  type Routes
+} from './common-schemas.ts'
+
+const Archive = Type.Object({
+  data: Type.String({ minLength: 1, description: 'base64 of a tar of the folder' }),
+  untrustedFolder: Type.Optional(
+    Type.String({
+      maxLength: 1024,
+      description: "its name, where it may be a stranger's: NS_E_ISOLATION then says what a person should be asked"
+    })
+  )
+})
+/** Longest time to store one file of a block, milliseconds. */
+const STORE_MS = 600_000
+/** Largest archive in a request, as base64. Larger blocks are sent file by file, to /blocks. */
+const ARCHIVE_BYTES = 96 * 1024 * 1024
+const BlockQuery = Type.Object({ ...PageQuery.properties, isPublic: Type.Optional(Type.Boolean()) })
+const BlockPage = Type.Object({ pagination: Pagination }, { additionalProperties: true })
+const BLOCK_ORDERINGS: Orderings<OwnedBlock> = {
+  name: ({ block }) => block.manifest.name,
+  createdAt: block => block.createdAt,
+  updatedAt: block => block.updatedAt,
+  owner: block => block.owner
+}
+
+const ByTag = Type.Object({ tag: Type.String({ minLength: 1, maxLength: 160 }) })
+
+/** A built-in engine, as if the coordinator's owner had pushed it for all. */
+const asPushed = ({ kind: type, name, summary: description }: Engine): OwnedBlock => ({
+  tag: name,
+  active: true,
+  owner: OWNER,
+  isPublic: true,
+  createdAt: 0,
+  updatedAt: 0,
+  block: { hash: '', files: [], manifest: { name, version: '', type, description, entrypoint: '', ...NO_NEEDS } }
+})
+const NO_NEEDS = { platform: 'host', platform_config: {}, device_requirements: {}, determinism: 'bitwise' } as const
+const BUILT_IN: ReadonlyMap<OwnedBlock, Engine> = new Map(
+  builtinEngines.list().map(engine => [asPushed(engine), engine])
+)
+
+/** A block as published clients know it. */
+function publishedBlock(owned: OwnedBlock): object {
+  const { tag, active, block, owner, isPublic, createdAt, updatedAt } = owned
+  const { manifest, hash } = block
+  const { help, paramsSchema } = BUILT_IN.get(owned) ?? {}
+  const { container = '', private_image: privateImage = false, username = '', secrets = [] } = manifest.platform_config
+  const { min_cpu: minCpu = 0, min_memory: minMemory = 0, gpu = [] } = manifest.device_requirements
+  return {
+    id: tag,
+    name: manifest.name,
+    version: manifest.version,
+    type: manifest.type,
+    description: manifest.description,
+    owner,
+    userName: owner,
+    status: active ? 'active' : 'inactive',
+    isPublic,
+    createdAt: timeOf(createdAt),
+    updatedAt: timeOf(updatedAt),
+    platform: manifest.platform,
+    platformConfig: { container, privateImage, username, token: '', secrets },
+    deviceRequirements: { minCpu, minMemory, gpu },
+    entrypoint: manifest.entrypoint,
+    hash: Buffer.from(hash, 'hex').toString('base64'),
+    link: '',
+    // published clients know the one as text, the other as a number
+    ...(manifest.type === 'app' ? { revision: '1' } : { revision: 1, deletedAt: null }),
+    ...(help === undefined ? {} : { platform: 'builtin', help, paramsSchema })
+  }
+}
+
+export const PushedBlockSchema = Type.Object({
+  manifest: ManifestSchema,
+  files: Type.Array(FileRefSchema, { minItems: 1, maxItems: 10_000 }),
+  paramsSchema: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
+  register: Type.Boolean({ default: true, description: 'whether jobs can name it by its tag' }),
+  replace: Type.Boolean({ default: false, description: 'take the tag from a block with other content' }),
+  credentials: Type.Optional(
+    Type.Object({ username: Type.String({ maxLength: 256 }), token: Type.String({ minLength: 1, maxLength: 4096 }) })
+  )
+})
+
+/** Stores the files of a folder, and returns its block as it is pushed. */
+export async function withFilesStored(
+  content: ContentAccess,
+  user: User,
+  { block: { manifest, files, paramsSchema }, credentials, open }: BlockFolder,
+  gone?: AbortSignal
+): Promise<Omit<PushedBlock, 'register'>> {
+  for (const file of files) {
+    gone?.throwIfAborted()
+    await content.upload(user.id, open(file), { maxBytes: file.size, signal: deadline(STORE_MS) })
+  }
+  return {
+    manifest,
+    files,
+    ...(paramsSchema === undefined ? {} : { paramsSchema }),
+    ...(credentials === undefined ? {} : { credentials })
+  }
+}
+
+/**
+ * Refuses what "app push" asks about. The page cannot see that itself, as a manifest has many spellings.
+ * @param folder its name, which its user has seen
+ * @throws NS_E_ISOLATION
+ */
+async function requireNoQuestion(
+  { catalog, coordinator }: Pick<Service, 'catalog' | 'coordinator'>,
+  user: User,
+  manifest: Manifest,
+  folder: string
+): Promise<void> {
+  const { name, type, platform, platform_config: config } = manifest
+  const asksFor = askedForBy({ manifest })
+  const isTaken = name !== folder && (await catalog.list(user)).some(({ block }) => block.manifest.name === name)
+  const isOpen = !coordinator.status().isPrivate
+  const deeds = [
+    isTaken && `has the name of ${name}, and could run in its place`,
+    isOpen &&
+      platform === 'host' &&
+      type === 'partitioner' &&
+      "could send files of the machine's programs to any worker",
+    // to find out whether it is public can take minutes, and the archives of all users would wait
+    isOpen && platform === 'docker' && `gives any worker the image ${config.container ?? ''}, also if it is not public`,
+    asksFor.length > 0 && `could send away all that it is given, as it asks for ${asksFor.join(' and ')}`
+  ].filter(deed => deed !== false)
+  if (deeds.length > 0)
+    throw new NightshiftError('NS_E_ISOLATION', `this ${type} ${deeds.join('; it ')}`, {
+      remedy: 'if you trust who made it, send it without "untrustedFolder"'
+    })
+}
+
+/** Apps, engines and templates. */
+export function blockRoutes(server: Routes, service: Service): void {
+  const { catalog, people } = service
+  takeLongBodies(server)
+  server.post(
+    '/blocks',
+    {
+      schema: {
+        summary: 'Make a block of files that were sent to /v1/computing/content',
+        body: PushedBlockSchema,
+        response: Type.Object({ hash: Type.String(), tag: Type.String() })
+      }
+    },
+    async request => await catalog.push(request.user, request.body, people.rightOf(request))
+  )
+  server.get(
+    '/blocks/:tag',
+    { schema: { summary: 'An app or engine with its manifest and files', params: ByTag } },
+    async ({ user, params }) => await catalog.get(user, params.tag)
+  )
+  kindRoutes(server, service, 'apps')
+  kindRoutes(server, service, 'engines')
+  templateRoutes(server, service)
+}
+
+function kindRoutes(
+  server: Routes,
+  { coordinator, catalog, templates, people }: Service,
+  kind: 'apps' | 'engines'
+): void {
+  const { content } = coordinator
+  const downloads = new ReadQueues(1)
+  const one = kind === 'apps' ? 'an app' : 'an engine'
+  const isWanted = ({ block }: OwnedBlock): boolean => (block.manifest.type === 'app') === (kind === 'apps')
+  const builtin = kind === 'apps' ? [] : [...BUILT_IN.keys()]
+  const find = async (user: User, tag: string): Promise<OwnedBlock> => {
+    const found = builtin.find(engine => engine.tag === tag) ?? (await catalog.get(user, tag))
+    if (isWanted(found)) return found
+    throw new NightshiftError('NS_E_BLOCK_UNKNOWN', `${tag} is a block of type ${found.block.manifest.type}`)
+  }
+
+  server.post(
+    `/${kind}`,
+    {
+      bodyLimit: ARCHIVE_BYTES,
+      schema: { summary: `Push ${one}, in place of an earlier push of its version`, body: Archive }
+    },
+    async ({ user, keyId, body }, reply) => {
+      const gone = readerGone(reply)
+      const push = async (dir: string): Promise<string> => {
+        const folder = await readBlock(dir)
+        if (body.untrustedFolder !== undefined)
+          await requireNoQuestion({ catalog, coordinator }, user, folder.block.manifest, body.untrustedFolder)
+        const block = await withFilesStored(content, user, folder, gone)
+        const wanted = { ...block, register: true, replace: true }
+        const pushed = await catalog.push(user, wanted, people.rightOf({ user, keyId }))
+        if (folder.template !== undefined)
+          await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
+        return pushed.tag
+      }
+      const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), push, gone)
+      return publishedBlock(await find(user, tag))
+    }
+  )
+  server.get(
+    `/${kind}`,
+    {
+      schema: {
+        summary: `Your ${kind} and public ones${kind === 'apps' ? '' : ', with those that are built in'}`,
+        querystring: BlockQuery,
+        response: BlockPage
+      }
+    },
+    async ({ user, query }) => {
+      const found = [...(await catalog.list(user)), ...builtin].filter(
+        block => isWanted(block) && (query.isPublic === undefined || block.isPublic === query.isPublic)
+      )
+      // a member can push a thousand, and a page of the list has no more
+      const rankOf = ({ owner }: OwnedBlock): number => ([user.id, OWNER].includes(owner) ? 0 : 1)
+      found.sort((a, b) => rankOf(a) - rankOf(b))
+      const { items, pagination } = paged(found, query, BLOCK_ORDERINGS)
+      return { [kind]: items.map(publishedBlock), pagination }
+    }
+  )
+  server.get(
+    `/${kind}/:tag`,
+    { schema: { summary: `One of the ${kind}`, params: ByTag } },
+    async ({ user, params }) => {
+      const block = publishedBlock(await find(user, params.tag))
+      return kind === 'apps' ? { app: block } : block
+    }
+  )
+  server.get(
+    `/${kind}/:tag/status`,
+    { schema: { summary: 'Whether jobs may use it', params: ByTag } },
+    async ({ user, params }) => ({ status: (await find(user, params.tag)).active ? 'active' : 'inactive' })
+  )
+  for (const [verb, summary, change, isOn] of [
+    ['activate', 'Let jobs use it', 'setActive', true],
+    ['deactivate', 'Let no more jobs use it', 'setActive', false],
+    ['publish', 'Let all users use it', 'setPublic', true],
+    ['unpublish', 'Keep it for yourself', 'setPublic', false]
+  ] as const)
+    server.post(
+      `/${kind}/:tag/${verb}`,
+      { schema: { summary, params: ByTag, response: GenericResponse } },
+      async ({ user, params }) => {
+        await catalog[change](user, (await find(user, params.tag)).tag, isOn)
+        return DONE
+      }
+    )
+  server.delete(
+    `/${kind}/:tag`,
+    { schema: { summary: 'Delete it; jobs that have begun keep it', params: ByTag, response: GenericResponse } },
+    async ({ user, params }) => {
+      await catalog.delete(user, (await find(user, params.tag)).tag)
+      return DONE
+    }
+  )
+  server.get(
+    `/${kind}/:tag/download`,
+    { schema: { summary: 'A tar of its folder, in base64', params: ByTag } },
+    async ({ user, params }, reply) => {
+      // each reader has the manifest in memory, indented; those that wait keep nothing of it
+      const { tag, active } = await find(user, params.tag).then(({ tag, active }) => ({ tag, active }))
+      const archive = downloads.of(user.id, async function* () {
+        yield* blockArchive((await find(user, tag)).block, file => content.read(file.sha256))
+      })
+      const engineStatus = active ? 'active' : 'inactive'
+      const answer =
+        kind === 'apps'
+          ? jsonWith(DONE, 'data', archive)
+          : jsonWith({ engineId: tag, engineTag: tag, engineLink: '', engineStatus }, 'engineData', archive)
+      return await reply.type('application/json').send(Readable.from(answer, { objectMode: false }))
+    }
+  )
+}
+
+/** An object with a field more, whose content comes in base64. It may have any length. */
+async function* jsonWith(object: object, field: string, content: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
+  const base64 = new StringDecoder('base64')
+  yield `${JSON.stringify(object).slice(0, -1)},"${field}":"`
+  for await (const part of content) yield base64.write(Buffer.from(part))
+  yield `${base64.end()}"}`
+}
+
+function publishedTemplate({
+  cameWith: _,
+  publicSince: __,
+  createdAt,
+  updatedAt,
+  ...template
+}: StoredTemplate): object {
+  return {
+    dataSource: null,
+    dataDestination: null,
+    ...template,
+    userName: template.owner,
+    createdAt: timeOf(createdAt),
+    updatedAt: timeOf(updatedAt)
+  }
+}
+
+function templateRoutes(server: Routes, { catalog, templates }: Service): void {
+  server.post(
+    '/templates',
+    { schema: { summary: 'Store a template', body: Free, response: GenericResponse } },
+    async ({ user, body }) => {
+      await templates.set(user.id, body)
+      return DONE
+    }
+  )
+  server.post(
+    '/blocks/:tag/template',
+    {
+      schema: {
+        summary: 'Store the template that comes with a block, unless its id is that of another',
+        params: ByTag,
+        body: Free,
+        response: Type.Object({ isStored: Type.Boolean() })
+      }
+    },
+    async ({ user, params, body }) => {
+      const { name } = (await catalog.get(user, params.tag)).block.manifest
+      return { isStored: await templates.setOfBlock(user.id, normaliseTemplate(body, 'the template'), name) }
+    }
+  )
+  server.get(
+    '/templates',
+    { schema: { summary: 'Your templates and public ones', querystring: PageQuery } },
+    async ({ user, query }) => {
+      const { items, pagination } = paged(await templates.list(user.id), query, TEMPLATE_ORDERINGS)
+      return { templates: items.map(publishedTemplate), pagination }
+    }
+  )
+  server.get('/templates/:id', { schema: { summary: 'A template', params: ById } }, async ({ user, params }) =>
+    publishedTemplate(await templates.get(user.id, params.id))
+  )
+  server.delete(
+    '/templates/:id',
+    { schema: { summary: 'Delete a template', params: ById, response: GenericResponse } },
+    async ({ user, params }) => {
+      await templates.delete(user.id, params.id)
+      return DONE
+    }
+  )
+}

@@ -1,0 +1,110 @@
+import { open } from 'node:fs/promises'
+import { Type } from '@sinclair/typebox'
+import { COMMAND_LIMITS, CommandJobSpecSchema, CommandSchema } from '../../../model/command.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import { Choice, Count } from '../../../model/files.ts'
+import { OWNER } from '../../service/people.ts'
+import type { Service } from '../../service/service.ts'
+import { sendLasting } from '../lasting-answer.ts'
+import { readerGone } from '../server.ts'
+import { ById, type Routes, streams } from './common-schemas.ts'
+
+const Batch = Type.Object({
+  commands: Type.Optional(Type.Array(CommandSchema, { maxItems: COMMAND_LIMITS.batch })),
+  close: Type.Optional(Type.Boolean({ description: 'no more commands follow' }))
+})
+const NewJob = Type.Object({ spec: CommandJobSpecSchema, ...Batch.properties })
+const Snapshot = Type.Object({
+  paths: Type.Optional(
+    Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: COMMAND_LIMITS.snapshotPaths })
+  ),
+  refused: Type.Optional(Type.String({ maxLength: 4096, description: 'why the project is not sent' }))
+})
+const Acknowledgement = Type.Object({ seqs: Type.Array(Count) })
+const Cancellation = Type.Object({ running: Type.Optional(Choice(['kill', 'finish'])) })
+const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^[0-9a-f-]{36}$' }) })
+
+/** Command jobs. They reach the owner's real files, so they need the token from the coordinator's data directory. */
+export function commandRoutes(server: Routes, { commands }: Service): void {
+  const bodyLimit = COMMAND_LIMITS.requestBytes
+  server.addHook('onRequest', async ({ user, keyId, tokenId }) => {
+    // an API key lets a program elsewhere run jobs; it must not open the owner's home directory
+    if (user.id === OWNER && keyId === undefined && tokenId === undefined) return
+    throw new NightshiftError('NS_E_FORBIDDEN', "command jobs are for the coordinator's owner, on its machine", {
+      remedy: 'use the token in api.json of its data directory, or submit an ordinary job'
+    })
+  })
+  server.get(
+    '/commands/capacity',
+    { schema: { summary: 'Own machines and their slots' } },
+    async () => await commands.capacity()
+  )
+  server.post(
+    '/commands',
+    { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },
+    async ({ body }) => {
+      const created = await commands.create(body.spec)
+      commands.job(created.id).submit(body.commands ?? [], body.close === true)
+      return created
+    }
+  )
+  server.post(
+    '/commands/:id/tasks',
+    { bodyLimit, schema: { summary: 'Add commands to an open job', params: ById, body: Batch } },
+    async ({ params, body }) => {
+      commands.job(params.id).submit(body.commands ?? [], body.close === true)
+      return {}
+    }
+  )
+  server.get(
+    '/commands/:id/events',
+    {
+      exposeHeadRoute: false,
+      schema: {
+        summary: 'Results and progress; a job without a reader is cancelled',
+        params: ById,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async ({ params }, reply) =>
+      await sendLasting(reply, 'lines', commands.job(params.id).read(readerGone(reply)), text => text)
+  )
+  server.post(
+    '/commands/:id/ack',
+    { bodyLimit, schema: { summary: 'Release results and their blobs', params: ById, body: Acknowledgement } },
+    async ({ params, body }) => {
+      commands.job(params.id).acknowledge(body.seqs)
+      return {}
+    }
+  )
+  server.get(
+    '/commands/:id/blobs/:blob',
+    { schema: { summary: 'Large content of a result', params: ByBlob, response: streams('application/octet-stream') } },
+    async ({ params }, reply) => {
+      const file = await open(commands.job(params.id).blobPath(params.blob)).catch((cause: unknown) => {
+        throw new NightshiftError('NS_E_BLOB_MISSING', `there is no blob ${params.blob}`, {
+          remedy: 'read a blob before acknowledging its result',
+          cause
+        })
+      })
+      return await reply.type('application/octet-stream').send(file.createReadStream())
+    }
+  )
+  server.put(
+    '/commands/:id/snapshot',
+    { bodyLimit, schema: { summary: 'List the files that other machines get', params: ById, body: Snapshot } },
+    async ({ params, body }) => {
+      commands.job(params.id).setSnapshot(body)
+      return {}
+    }
+  )
+  server.post(
+    '/commands/:id/cancel',
+    { schema: { summary: 'Start no more commands', params: ById, body: Cancellation } },
+    async ({ params, body }) => {
+      if (body.running === 'finish') commands.job(params.id).drain()
+      else commands.job(params.id).cancel()
+      return {}
+    }
+  )
+}

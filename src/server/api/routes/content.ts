@@ -1,0 +1,100 @@
+import { Readable } from 'node:stream'
+import { Type } from '@sinclair/typebox'
+import { NightshiftError } from '../../../model/errors.ts'
+import type { Service } from '../../service/service.ts'
+import { streams, type Routes } from './common-schemas.ts'
+import { cutOff, keepBodies } from '../server.ts'
+import { LIMITS } from '../../../model/limits.ts'
+import { provisionalKey } from '../../../model/pending-hash.ts'
+
+const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
+const ByHash = Type.Object({ sha256: Sha256 })
+const Lent = Type.Object({
+  name: Type.String({ pattern: '^[0-9a-f-]{36}$', description: 'in that folder' }),
+  path: Type.String({ minLength: 1, maxLength: 4096, description: 'as its owner knows it' }),
+  sha256: Type.Optional({ ...Sha256, description: 'if left out, the answer has a key to name the file by in a job' }),
+  size: Type.Integer({ minimum: 1, maximum: LIMITS.inputBytes }),
+  changed: Type.String({ pattern: '^[0-9]{1,20}$', description: 'its time of change in nanoseconds' })
+})
+const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
+
+/** Files of jobs and blocks by their hash, for clients that send each content once. */
+export function contentRoutes(server: Routes, { coordinator: { content }, rights }: Service): void {
+  server.register(async (scope: Routes) => {
+    keepBodies(scope)
+    scope.put(
+      '/content',
+      {
+        bodyLimit: LIMITS.inputBytes,
+        schema: { summary: 'Store content; answers its hash', consumes: ['application/octet-stream'], response: Stored }
+      },
+      async request => {
+        const expect = request.headers['x-sha256']
+        return await content.upload(request.user.id, request.raw, {
+          maxBytes: LIMITS.inputBytes,
+          signal: cutOff(request),
+          ...(typeof expect === 'string' ? { expect } : {})
+        })
+      }
+    )
+  })
+  server.post(
+    '/content/lent',
+    {
+      schema: {
+        summary: 'Take a file that its owner has put into the folder "lent" of this coordinator, in place of an upload',
+        body: Lent,
+        response: Stored
+      }
+    },
+    async ({ user, body: { name, sha256 = provisionalKey(name), ...file } }) => {
+      await content.lend(user.id, name, { ...file, sha256 })
+      return { sha256, size: file.size }
+    }
+  )
+  server.head(
+    '/content/:sha256',
+    {
+      schema: {
+        summary: 'Whether content is here for you',
+        params: ByHash,
+        response: { 200: { description: 'It is' }, 404: { description: 'It is not' } }
+      }
+    },
+    async ({ user, params: { sha256 } }, reply) => {
+      const size = (await rights.has(user, sha256)) ? await content.reserve(user.id, sha256) : undefined
+      await reply.status(size === undefined ? 404 : 200).send()
+    }
+  )
+  server.get(
+    '/content/:sha256',
+    {
+      exposeHeadRoute: false,
+      schema: {
+        summary: 'Content, or the rest of it with a range',
+        params: ByHash,
+        response: streams('application/octet-stream')
+      }
+    },
+    async ({ user, params: { sha256 }, headers }, reply) => {
+      const size = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
+      if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `there is no content ${sha256}`)
+      const start = startOf(headers.range, size)
+      return await reply
+        .status(start > 0 ? 206 : 200)
+        .headers({
+          'content-type': 'application/octet-stream',
+          'content-length': size - start,
+          ...(start > 0 ? { 'content-range': `bytes ${start}-${size - 1}/${size}` } : {})
+        })
+        .send(Readable.from(content.read(sha256, { start, end: size }), { objectMode: false }))
+    }
+  )
+}
+
+/** The first byte of a range `bytes=N-`. Any other range gets the whole content, as HTTP allows. */
+function startOf(range: string | undefined, size: number): number {
+  const match = /^bytes=(\d{1,15})-$/.exec(range ?? '')
+  const start = Number(match?.[1] ?? '0')
+  return start < size ? start : 0
+}

@@ -1,0 +1,238 @@
+import { Readable } from 'node:stream'
+import { Type } from '@sinclair/typebox'
+import type { ContentAccess } from '../../../coordinator/access/content.ts'
+import { type ArchiveEntry, zipArchive } from '../../../data/engines/archives.ts'
+import { DataLocationSchema } from '../../../model/block.ts'
+import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
+import { type FileRef, Sha256 } from '../../../model/files.ts'
+import { keptName } from '../../../model/paths.ts'
+import { jobEnded } from '../../../model/states.ts'
+import type { RemoteFile } from '../../../data/sources/remote-stores.ts'
+import type { User } from '../../service/people.ts'
+import type { Service } from '../../service/service.ts'
+import { ById, type Routes } from './common-schemas.ts'
+import { publishedJob } from './job-shapes.ts'
+import { fileLinks } from './links.ts'
+import { cutOff, keepBodies, readerGone } from '../server.ts'
+import { listText } from '../list-text.ts'
+import { ReadQueues } from '../user-queues.ts'
+import { LIMITS } from '../../../model/limits.ts'
+
+const Signed = Type.Object({
+  by: Type.String({ maxLength: 100 }),
+  keyId: Type.Optional(Type.String({ maxLength: 100 })),
+  until: Type.Number(),
+  signature: Type.String({ maxLength: 100 })
+})
+const FilePath = Type.Object({ id: Type.String(), '*': Type.String() })
+const SignedFile = Type.Object({ ...Signed.properties, sha256: Sha256 })
+const Result = Type.Object({
+  name: Type.String({ description: 'relative path' }),
+  link: Type.Optional(Type.String({ description: 'downloads it without a token, for 48 hours' })),
+  url: Type.Optional(Type.String()),
+  size: Type.String(),
+  sha256: Type.String()
+})
+const Results = Type.Object({
+  state: Type.String({ description: 'JOB_STATE_COMPLETE or JOB_STATE_FAILED' }),
+  errorMessage: Type.String({ description: 'why the job failed; empty otherwise' }),
+  results: Type.Array(Result),
+  archive: Type.String({ description: 'downloads all of them as one zip archive, without a token, for 48 hours' })
+})
+const WithLinks = Type.Object({
+  links: Type.Optional(Type.Boolean({ description: 'false leaves out the links of files, which are most of the text' }))
+})
+const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.Optional(Type.Boolean()) })
+
+/** Results and uploads of jobs, and a look at what a data source has. */
+export function dataRoutes(server: Routes, service: Service): void {
+  const { orders, jobList, uploads, places, coordinator } = service
+  const links = fileLinks(service)
+  const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
+  /** Only its id: an answer that waits would keep a job in memory after its removal. */
+  const endedJob = (user: User, id: string): string => {
+    const { order, job } = jobList.get(user, id)
+    jobList.refuseCommandJob(order.id)
+    if (job !== undefined && jobEnded(job.state)) return order.id
+    // published clients ask again as long as the message says this
+    throw new NightshiftError('NS_E_JOB_STATE', `${order.id}: job has not yet been completed`, {
+      remedy: 'ask again when it has ended'
+    })
+  }
+
+  server.get(
+    '/jobs/:id/results',
+    {
+      schema: {
+        summary: 'Output files, with links that need no token',
+        params: ById,
+        querystring: WithLinks,
+        response: Results
+      }
+    },
+    async (request, reply) => {
+      const id = endedJob(request.user, request.params.id)
+      const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
+      const shown = (file: FileRef): string => {
+        const link = request.query.links === false ? undefined : links.download(request, id, file)
+        return JSON.stringify({ name: file.path, link, url: link, size: String(file.size), sha256: file.sha256 })
+      }
+      const text = lists.of(request.user.id, async function* () {
+        const archive = links.archive(request, id)
+        yield* listText({ state, errorMessage, archive }, 'results', await coordinator.jobs.shownOutputs(id), shown)
+      })
+      return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
+    }
+  )
+  server.get(
+    '/files/:id/*',
+    { config: { isPublic: true }, schema: { hide: true, params: FilePath, querystring: SignedFile } },
+    async (request, reply) => {
+      links.check(request, request.query)
+      const { id, '*': path } = request.params
+      const { sha256 } = request.query
+      const size = coordinator.jobs.has(id) ? await coordinator.content.size(sha256) : undefined
+      if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
+      const name = path.slice(path.lastIndexOf('/') + 1)
+      return await reply
+        .headers({
+          'content-type': 'application/octet-stream',
+          'content-length': size,
+          'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(name)}`
+        })
+        .send(Readable.from(coordinator.content.read(sha256), { objectMode: false }))
+    }
+  )
+
+  server.get(
+    '/archives/:id',
+    { config: { isPublic: true }, schema: { hide: true, params: ById, querystring: Signed } },
+    async (request, reply) => {
+      links.check(request, request.query)
+      const { id } = request.params
+      const options = { compress: true, signal: readerGone(reply) }
+      const archive = archives.of(coordinator.jobs.submitted(id).user, async function* () {
+        yield* zipArchive(entriesOf(await coordinator.jobs.outputs(id), coordinator.content), options)
+      })
+      return await reply
+        .headers({ 'content-type': 'application/zip', 'content-disposition': `attachment; filename="${id}.zip"` })
+        .send(Readable.from(archive, { objectMode: false }))
+    }
+  )
+
+  // the signature covers no header: published clients send some, and some send none
+  server.register(async (scope: Routes) => {
+    keepBodies(scope)
+    scope.head(
+      '/uploads/:id',
+      { config: { isPublic: true }, schema: { hide: true, params: ById, querystring: Signed } },
+      async (request, reply) => {
+        links.check(request, request.query)
+        return await reply.header('upload-offset', await uploads.size(request.params.id)).send()
+      }
+    )
+    scope.put(
+      '/uploads/:id',
+      {
+        config: { isPublic: true },
+        bodyLimit: LIMITS.inputBytes,
+        schema: { hide: true, params: ById, querystring: Signed }
+      },
+      async (request, reply) => {
+        links.check(request, request.query)
+        if (!orders.wantsUpload(request.params.id))
+          throw new NightshiftError('NS_E_JOB_STATE', `job ${request.params.id} was removed, or has its file already`, {
+            remedy: 'make a new job'
+          })
+        const from = Number(/^bytes (\d{1,15})-/.exec(request.headers['content-range'] ?? '')?.[1] ?? 0)
+        const size = await uploads.write(request.params.id, from, request.raw, cutOff(request))
+        return await reply.header('upload-offset', size).send({ offset: size })
+      }
+    )
+  })
+  for (const url of ['/jobs/:id/uploadcompleted', '/jobs/uploadcompleted/:id'])
+    server.route({
+      method: ['PATCH', 'POST'],
+      url,
+      schema: { hide: !url.startsWith('/jobs/:'), summary: 'Say that the upload is whole', params: ById },
+      handler: async ({ user, params }) => ({
+        ok: true,
+        size: String(await uploads.size(jobList.get(user, params.id).order.id))
+      })
+    })
+
+  // the list of a bucket may take 100 MiB
+  const looks = new ReadQueues(2)
+  for (const url of ['/datasource/test', '/jobs/datasource/info'])
+    server.post(
+      url,
+      { schema: { hide: url !== '/datasource/test', summary: 'Look at what is at a data source', body: TestInput } },
+      async ({ user, body: { dataSource, listFiles = false } }, reply) => {
+        const { store, name } = await places.open({ id: 'j-'.padEnd(18, 'a'), user: user.id }, dataSource)
+        const gone = readerGone(reply)
+        const files = await looks
+          .whole(user.id, async () => await store.list(gone))
+          .catch((error: unknown) => {
+            throw asNightshiftError(error, 'NS_E_INPUT_UNREADABLE')
+          })
+        const [first] = files
+        if (first === undefined) throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`)
+        return {
+          filename: first.path,
+          path: name,
+          size: String(files.reduce((sum, { size = 0 }) => sum + size, 0)),
+          properties: { files: String(files.length) },
+          tempUrl: '',
+          files: listFiles ? folderOf(files, name) : null
+        }
+      }
+    )
+}
+
+function* entriesOf(files: readonly FileRef[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
+  for (const { path, size, sha256 } of files) yield { path: keptName(path), size, open: () => content.read(sha256) }
+}
+
+interface Folder {
+  readonly name: string
+  readonly path: string
+  readonly directories: Folder[]
+  readonly files: object[]
+}
+
+/** Most folders in one answer: the names of a few files can have millions. */
+const MAX_FOLDERS = 100_000
+/** Most characters in the paths of its files and folders: it is in memory until it is read, and so are seven others. */
+const MAX_PATH_CHARS = 8 * 1024 * 1024
+
+/** The listed files as a tree of folders. */
+function folderOf(files: readonly RemoteFile[], name: string): Folder {
+  const root: Folder = { name, path: '', directories: [], files: [] }
+  const folders = new Map([['', root]])
+  const tooMuch = (what: string): NightshiftError =>
+    new NightshiftError('NS_E_TOO_LARGE', `${name} has ${what}`, {
+      remedy: 'name one of its folders, or ask without "listFiles"'
+    })
+  let chars = files.reduce((sum, { path }) => sum + path.length, 0)
+  const folderAt = (path: string): Folder => {
+    if (chars > MAX_PATH_CHARS) throw tooMuch('too long names to be listed')
+    const known = folders.get(path)
+    if (known !== undefined) return known
+    if (folders.size >= MAX_FOLDERS) throw tooMuch(`more than ${MAX_FOLDERS} folders`)
+    chars += path.length
+    const made: Folder = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
+    folders.set(path, made)
+    folderAt(parentOf(path)).directories.push(made)
+    return made
+  }
+  for (const { path, size = 0 } of files)
+    folderAt(parentOf(path)).files.push({
+      id: path,
+      name: path.slice(path.lastIndexOf('/') + 1),
+      path,
+      size: String(size)
+    })
+  return root
+}
+
+const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')))

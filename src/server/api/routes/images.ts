@@ -1,0 +1,138 @@
+import { Readable } from 'node:stream'
+import { type Static, Type } from '@sinclair/typebox'
+import type { ImageLibrary } from '../../../runtime/images/library.ts'
+import { errorView } from '../../../model/errors.ts'
+import { type Image, imageBytes } from '../../../model/machine.ts'
+import type { Service } from '../../service/service.ts'
+import { sendLasting } from '../lasting-answer.ts'
+import { keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
+import { streams, type Routes } from './common-schemas.ts'
+import { LIMITS } from '../../../model/limits.ts'
+
+/** Shortest time between two lines that tell the progress of a pull, milliseconds. */
+const PROGRESS_MS = 500
+
+const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.12-slim'] }) })
+const PullSchema = Type.Object({
+  ...ByName.properties,
+  onlyOwn: Type.Optional(Type.Boolean({ description: 'fail at once where it could only be a public one' }))
+})
+const ImageSchema = Type.Object({
+  name: Type.String(),
+  id: Type.String(),
+  bytes: Type.Integer(),
+  layers: Type.Integer(),
+  architecture: Type.String(),
+  isPublic: Type.Boolean({
+    description: 'it came from a registry that asked for no login; with "onlyOwn", from one of the internet'
+  })
+})
+
+export type ImageView = Static<typeof ImageSchema>
+
+/** Container images: imported from an archive or pulled from a registry, listed, exported, removed. */
+export function imageRoutes(server: Routes, { coordinator: { images } }: Service): void {
+  const admins = { isForAdmins: true }
+  // each takes memory for as long as its registry likes
+  const pulls = new ReadQueues(2)
+  server.get(
+    '/images',
+    { schema: { summary: 'Images that are here', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
+    async () => ({
+      images: (await images.list()).map(({ image, origin, usedAt }) => ({ ...viewOf(image), origin, usedAt }))
+    })
+  )
+  server.register(async (scope: Routes) => {
+    keepBodies(scope)
+    scope.put(
+      '/images',
+      {
+        config: admins,
+        bodyLimit: LIMITS.inputBytes,
+        schema: {
+          summary: 'Import an image from the archive in the body',
+          consumes: ['application/octet-stream'],
+          querystring: ByName,
+          response: ImageSchema
+        }
+      },
+      // its layers are checked when all has come, and it must end with its key then too
+      async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, readerGone(reply)))
+    )
+  })
+  server.get(
+    '/images/archive',
+    {
+      config: admins,
+      schema: { summary: 'An image as an archive', querystring: ByName, response: streams('application/x-tar') }
+    },
+    async ({ query }, reply) => {
+      const archive = await images.export(query.name, readerGone(reply))
+      return await reply.header('content-type', 'application/x-tar').send(Readable.from(archive, { objectMode: false }))
+    }
+  )
+  server.post(
+    '/images/pull',
+    {
+      bodyLimit: SHORT_BODY_BYTES,
+      schema: {
+        summary: 'Pull an image; answers lines of JSON while it comes',
+        body: PullSchema,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async ({ body, user }, reply) => {
+      const lines = pulls.of(user.id, () => pull(images, body, user.role !== 'admin', readerGone(reply)))
+      return await sendLasting(reply, 'lines', lines)
+    }
+  )
+  server.delete(
+    '/images',
+    { config: admins, schema: { summary: 'Remove an image', querystring: ByName } },
+    async ({ query }) => {
+      await images.remove(query.name)
+      return { removed: query.name }
+    }
+  )
+}
+
+/** What happens: `{ bytes, total }` while the image comes, at the end `{ image }` or `{ error }`. */
+function pull(
+  images: ImageLibrary,
+  { name, onlyOwn = false }: Static<typeof PullSchema>,
+  isForGuest: boolean,
+  signal: AbortSignal
+): AsyncIterable<object> {
+  const out = new Readable({ objectMode: true, read: () => undefined })
+  const tell = (line: object): boolean => out.push(line)
+  let toldAt = 0
+  images
+    .ensure(name, {
+      isForGuest,
+      onlyOwn,
+      signal,
+      onProgress: (bytes, total) => {
+        if (Date.now() - toldAt < PROGRESS_MS) return
+        toldAt = Date.now()
+        tell({ bytes, total })
+      }
+    })
+    .then(
+      image => tell({ image: viewOf(image) }),
+      (error: unknown) => tell({ error: errorView(error) })
+    )
+    .finally(() => out.push(null))
+  return out
+}
+
+function viewOf(image: Image): ImageView {
+  return {
+    name: image.reference,
+    id: `sha256:${image.config.sha256}`,
+    bytes: imageBytes(image),
+    layers: image.layers.length,
+    architecture: image.architecture,
+    isPublic: image.registry === true
+  }
+}

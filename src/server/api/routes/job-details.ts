@@ -1,0 +1,142 @@
+import { Readable } from 'node:stream'
+import { type Static, Type } from '@sinclair/typebox'
+import type { FastifyReply } from 'fastify'
+import { NightshiftError } from '../../../model/errors.ts'
+import type { User } from '../../service/people.ts'
+import type { Service } from '../../service/service.ts'
+import { sendLasting } from '../lasting-answer.ts'
+import { listText } from '../list-text.ts'
+import { readerGone } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
+import { ById, streams, type Routes } from './common-schemas.ts'
+
+const ByChunk = Type.Object({ ...ById.properties, chunk: Type.Integer({ minimum: 0, maximum: 999_999_999 }) })
+const LogQuery = Type.Object({ chunk: Type.Optional(Type.Integer()), follow: Type.Optional(Type.Boolean()) })
+const TaskQuery = Type.Object({
+  offset: Type.Optional(Type.Integer({ minimum: 0 })),
+  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
+  state: Type.Optional(Type.String({ maxLength: 64 }))
+})
+
+/** Time between two looks whether the job of a lasting answer is still there, milliseconds. */
+const LOOK_MS = 2000
+
+/** Below a job that runs or has run: its chunks, tasks, events, logs and receipt. */
+export function jobDetailRoutes(
+  server: Routes,
+  { jobList, commands: { history }, coordinator: { jobs, content } }: Service
+): void {
+  const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
+  /** the whole id of a job that this user may see, and that was run */
+  const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
+    const { order, job } = jobList.get(user, params.id)
+    if (job !== undefined) return order.id
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} was made, but not run yet`, {
+      remedy: `run it with POST /v1/computing/jobs/${order.id}/run`
+    })
+  }
+  const sourceOf = (id: string): typeof jobs | typeof history => (history.has(id) ? history : jobs)
+  const chunkJob: typeof startedJob = request => {
+    const id = startedJob(request)
+    jobList.refuseCommandJob(id)
+    return id
+  }
+  /** Ends a lasting answer once its job is removed: a reader that takes nothing would keep the job in memory. */
+  const endWithJob = (id: string, { raw }: FastifyReply): void => {
+    if (raw.destroyed) return
+    const looking = setInterval(() => {
+      if (!jobList.hasStarted(id)) raw.destroy()
+    }, LOOK_MS)
+    raw.once('close', () => clearInterval(looking))
+  }
+
+  server.get(
+    '/jobs/:id/explain',
+    { schema: { summary: 'Why the job is where it is', params: ById } },
+    async request => {
+      const id = startedJob(request)
+      return await sourceOf(id).explain(id)
+    }
+  )
+  server.get(
+    '/jobs/:id/chunks/:chunk',
+    { schema: { summary: 'One chunk: what its app was given, and what came of it', params: ByChunk } },
+    async request => await jobs.chunk(chunkJob(request), request.params.chunk)
+  )
+  server.get(
+    '/jobs/:id/tasks',
+    { schema: { summary: 'Attempts at its chunks', params: ById, querystring: TaskQuery } },
+    async (request, reply) => {
+      const { limit = 1000, offset = 0, state } = request.query
+      const id = startedJob(request)
+      // what an app said at its end may be in each of them
+      const text = lists.of(request.user.id, async function* () {
+        const { tasks, ...rest } = await sourceOf(id).attempts(id, { limit, offset, state }, readerGone(reply))
+        yield* listText(rest, 'tasks', tasks, task => JSON.stringify(task))
+      })
+      return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
+    }
+  )
+  server.get(
+    '/jobs/:id/receipt',
+    { schema: { summary: 'The signed record of an ended job', params: ById } },
+    async (request, reply) => {
+      const { sha256, size } = await jobs.receipt(chunkJob(request))
+      return await reply
+        .headers({ 'content-type': 'application/json', 'content-length': size })
+        .send(Readable.from(content.read(sha256), { objectMode: false }))
+    }
+  )
+  server.get(
+    '/jobs/:id/events',
+    {
+      schema: {
+        summary: 'Server-sent events: the job after every change, until it has ended',
+        params: ById,
+        response: streams('text/event-stream')
+      }
+    },
+    async (request, reply) => {
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const changes = sourceOf(id).changes(id, readerGone(reply))
+      return await sendLasting(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
+    }
+  )
+  server.get(
+    '/jobs/:id/chunk-results',
+    {
+      schema: {
+        summary:
+          'The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended',
+        description: 'A chunk comes again when its worker was caught later: the last line of a chunk counts.',
+        params: ById,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async (request, reply) => {
+      const id = chunkJob(request)
+      endWithJob(id, reply)
+      const results = readings.of(request.user.id, () => jobs.results(id, readerGone(reply)))
+      return await sendLasting(reply, 'lines', results)
+    }
+  )
+  server.get(
+    '/jobs/:id/logs',
+    {
+      schema: {
+        summary: 'Log lines, as newline-delimited JSON',
+        params: ById,
+        querystring: LogQuery,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async (request, reply) => {
+      const { chunk, follow = false } = request.query
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const lines = sourceOf(id).log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, readerGone(reply))
+      return await sendLasting(reply, 'lines', lines)
+    }
+  )
+}

@@ -1,0 +1,27 @@
+import type { FastifyInstance } from 'fastify'
+import { ownMemoryBytes } from '../../../runtime/hardware/own-memory.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import { OwnerSettingsSchema } from '../../../model/owner-rules.ts'
+import { readOwnerRules, writeOwnerSettings, writtenSettings } from '../../../node/owner-watch.ts'
+import type { WorkerNode } from '../../../node/worker-node.ts'
+
+/** What the owner of a machine allows, and what came of each day. */
+export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
+  const file = (): string => {
+    if (node.ownerFile !== undefined) return node.ownerFile
+    throw new NightshiftError('NS_E_CONFIG', 'this worker lends its whole machine, and follows no settings', {
+      remedy: 'start it with "nightshift worker", which follows them'
+    })
+  }
+  server.get('/v1/owner/days', async () => ({ days: node.daysOfWork() }))
+  server.get('/v1/owner/memory', async () => ({ usedBytes: await ownMemoryBytes() }))
+  server.get('/v1/owner/settings', async () => ({
+    settings: await writtenSettings(file()),
+    rules: await readOwnerRules(file())
+  }))
+  /** Replaces them whole; a running worker follows within two seconds. */
+  server.put<{ Body: object }>('/v1/owner/settings', { schema: { body: OwnerSettingsSchema } }, async ({ body }) => ({
+    settings: body,
+    rules: await writeOwnerSettings(file(), body as object)
+  }))
+}

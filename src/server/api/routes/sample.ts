@@ -1,0 +1,41 @@
+import { join } from 'node:path'
+import { readBlock } from '../../../data/blocks/block-folder.ts'
+import type { User } from '../../service/people.ts'
+import type { Service } from '../../service/service.ts'
+import { PROGRAM_FOLDER } from '../../../util/program-files.ts'
+import { withFilesStored } from './blocks.ts'
+import { JobReply, jobReply } from './job-shapes.ts'
+import type { Routes } from './common-schemas.ts'
+
+/** Tiles a side: enough to see machines share them, few enough to be done in a minute on one. */
+const TILES = 5
+const BLOCKS = ['mandelbrot-tile', 'png-mosaic']
+
+/** A job to begin with: it needs no input, runs on any machine, and ends with a picture. */
+export function sampleRoutes(server: Routes, { coordinator, orders, people }: Service): void {
+  const push = async (user: User, name: string): Promise<string> => {
+    const block = await withFilesStored(
+      coordinator.content,
+      user,
+      await readBlock(join(PROGRAM_FOLDER, 'examples', name))
+    )
+    return `sha256:${(await coordinator.blocks.push({ ...block, register: false })).hash}`
+  }
+  server.post(
+    '/sample',
+    { schema: { summary: 'Run a sample job that paints a picture', response: JobReply } },
+    async ({ user, keyId }) => {
+      const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(async name => await push(user, name)))
+      const side = Array.from({ length: TILES }, (_, i) => i)
+      const { order } = await orders.create(user, {
+        name: `Sample: a picture in ${TILES ** 2} tiles`,
+        app,
+        partitioner: 'params',
+        assembler,
+        params: { partitioner: { grid: { x: side, y: side } }, app: { tiles: TILES, size: 640, iterations: 100 } },
+        config: { allowWasm: true }
+      })
+      return jobReply(await orders.run(user, order.id, {}, people.rightOf({ user, keyId })))
+    }
+  )
+}

@@ -1,0 +1,109 @@
+import { Socket } from 'node:net'
+import type { Readable } from 'node:stream'
+import type { FastifyInstance, FastifyRequest } from 'fastify'
+import pLimit, { type LimitFunction } from 'p-limit'
+import { NightshiftError } from '../../model/errors.ts'
+import { OWNER } from '../service/people.ts'
+
+/** Questions of one user that are answered at a time, and commands that are carried out; the others wait. */
+const AT_ONCE = 8
+/** Of commands with longer bodies one is carried out: such a body is in memory several times, bytes. */
+const LONG_BODY_BYTES = 1024 * 1024
+/** Most that wait in one queue: as many as a user has connections. Those whose clients have gone stay in it too. */
+const MOST_WAITING = 256
+
+/**
+ * Lets requests of one user wait for each other: their bodies and answers are in memory, and many at a time would fill
+ * it. A slow reader keeps its place until it has read all. What comes or goes as a stream keeps no other waiting.
+ */
+export function queueRequests(server: FastifyInstance): void {
+  const queues = new Map<string, LimitFunction>()
+  const ends = new WeakMap<FastifyRequest, () => void>()
+  const works = new WeakMap<FastifyRequest, unknown>()
+  server.addHook('onRoute', route => {
+    const { handler } = route
+    route.handler = function (request, reply) {
+      // its place was given back when its client went, so nothing would count it
+      if (ends.has(request) && reply.raw.destroyed) throw clientGone()
+      works.set(request, handler.call(this, request, reply))
+      return works.get(request)
+    }
+  })
+  server.addHook('preParsing', async (request, { raw }) => {
+    const { id } = (request.user as FastifyRequest['user'] | undefined) ?? { id: OWNER }
+    if (id === OWNER || request.routeOptions.config.isStream === true) return
+    // a command may wait for an image for minutes
+    const isLong = longestBody(request) > LONG_BODY_BYTES
+    const name = `${isLong ? 'long commands' : request.method === 'GET' ? 'questions' : 'commands'} of ${id}`
+    const queue = queues.get(name) ?? pLimit(isLong ? 1 : AT_ONCE)
+    queues.set(name, queue)
+    const { socket } = request.raw
+    const { timeout = 0 } = socket
+    // nothing is read meanwhile, so the client is not to blame for the silence
+    if (socket instanceof Socket) socket.setTimeout(0)
+    const end = await placeIn(queue)
+    if (raw.destroyed) {
+      end()
+      throw clientGone()
+    }
+    ends.set(request, end)
+    // a command goes on when its client has gone, with its body in memory
+    raw.once('close', () => void Promise.allSettled([works.get(request)]).then(end))
+    if (socket instanceof Socket) socket.setTimeout(timeout)
+  })
+  server.addHook('onSend', async (request, _reply, payload) => {
+    if (typeof (payload as Readable | null)?.pipe === 'function') ends.get(request)?.()
+  })
+}
+
+const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client has gone')
+
+/** Waits for a place in a queue, and returns what gives it back. */
+async function placeIn(queue: LimitFunction): Promise<() => void> {
+  if (queue.pendingCount >= MOST_WAITING)
+    throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user wait already`, {
+      remedy: 'ask again when the earlier ones are answered'
+    })
+  return await new Promise(begin => {
+    // not at once: hundreds of requests that came together would be answered before anything else runs
+    void queue(async () => await new Promise<void>(end => begin(() => void setImmediate(end))))
+  })
+}
+
+/** Bytes of a body that has still to be read, at the most. */
+function longestBody({ headers, routeOptions }: FastifyRequest): number {
+  return headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : routeOptions.bodyLimit
+}
+
+/**
+ * Lets what is read for one user wait for the rest of it: lists of very many files are in memory as long as somebody
+ * reads them, however slowly.
+ */
+export class ReadQueues {
+  readonly #atOnce: number
+  readonly #queues = new Map<string, LimitFunction>()
+
+  constructor(atOnce: number) {
+    this.#atOnce = atOnce
+  }
+
+  async *of<T>(user: string, items: () => AsyncIterable<T>): AsyncGenerator<T> {
+    const end = await this.#placeOf(user)
+    try {
+      yield* items()
+    } finally {
+      end()
+    }
+  }
+
+  async whole<T>(user: string, read: () => Promise<T>): Promise<T> {
+    const end = await this.#placeOf(user)
+    return await read().finally(end)
+  }
+
+  async #placeOf(user: string): Promise<() => void> {
+    const queue = this.#queues.get(user) ?? pLimit(this.#atOnce)
+    this.#queues.set(user, queue)
+    return await placeIn(queue)
+  }
+}

@@ -1,0 +1,236 @@
+import pLimit from 'p-limit'
+import { validateParams } from '../../data/blocks/params.ts'
+import { resolveTag } from '../../data/blocks/tags.ts'
+import {
+  blockFileNotUploaded,
+  type BlockRegistry,
+  type PushedBlock,
+  type RegisteredBlock
+} from '../../coordinator/io/block-registry.ts'
+import { type RequireRight, withEngineNames } from '../../coordinator/io/submit.ts'
+import { builtinEngines } from '../../data/engines/engines.ts'
+import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Clock, Store } from '../../model/services.ts'
+import { memoryOf } from '../../util/json-memory.ts'
+import type { ContentRights } from './content-rights.ts'
+import { OWNER, type User } from './people.ts'
+import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
+
+/** Whose a pushed block is, and who else may use it. */
+export interface Ownership {
+  /** the id of a user */
+  readonly owner: string
+  readonly isPublic: boolean
+  readonly createdAt: number
+  readonly updatedAt: number
+  /** of the block that this was said of; absent for one that was registered without the catalog */
+  readonly hash?: string
+}
+
+export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
+
+/** Most that one user may have pushed under names, bytes: it is all in memory. The owner has no limit. */
+const MAX_BYTES = 32 * 1024 * 1024
+
+/** Apps and engines that were pushed. Users see their own, and those that others have published. */
+export class Catalog {
+  readonly #store: Store
+  readonly #clock: Clock
+  readonly #blocks: BlockRegistry
+  readonly #rights: ContentRights
+  /** the owner of a name must not change between a check and what follows from it */
+  readonly #oneByOne = pLimit(1)
+
+  constructor(store: Store, clock: Clock, blocks: BlockRegistry, rights: ContentRights) {
+    this.#store = store
+    this.#clock = clock
+    this.#blocks = blocks
+    this.#rights = rights
+  }
+
+  /**
+   * Stores a block. With `register` jobs can name it by its tag from now on.
+   * @throws NS_E_FORBIDDEN when the name belongs to another user: a higher version would run in place of theirs
+   * @throws NS_E_TOO_LARGE when it is more than a user may have
+   */
+  async push(
+    user: User,
+    wanted: PushedBlock,
+    requireRight?: RequireRight
+  ): Promise<{ readonly hash: string; readonly tag: string }> {
+    const lacking = await this.#rights.firstLacking(user, wanted.files)
+    if (lacking !== undefined) throw blockFileNotUploaded(lacking.path)
+    const pushed = { ...wanted, by: user.id === OWNER ? undefined : user.id }
+    // this may take long: the name is looked at after it
+    const result = await this.#blocks.push({ ...pushed, register: false }, requireRight)
+    if (pushed.register) await this.#oneByOne(async () => await this.#register(user, pushed, result))
+    if (rightsOf(pushed, OWNER).length > 0) await this.#store.batch([BLOCK_PUSHERS.put([result.hash, user.id], true)])
+    return result
+  }
+
+  async #register(
+    user: User,
+    pushed: PushedBlock,
+    stored: { readonly hash: string; readonly tag: string }
+  ): Promise<void> {
+    const { name, version } = pushed.manifest
+    const all = await this.#all()
+    const versions = all.filter(({ block }) => block.manifest.name === name)
+    if (versions.some(there => !mayChange(user, there)))
+      throw new NightshiftError('NS_E_FORBIDDEN', `another user has pushed a block named ${name}`, {
+        remedy: 'choose another name in manifest.json'
+      })
+    // Administrators may add versions to the name of another, but jobs that name it run the highest. One that is not
+    // active counts too, as its author can switch it on.
+    const others = versions.filter(({ owner }) => owner !== user.id)
+    const { other } = resolveTag(name, [
+      { name, version, other: undefined },
+      ...others.map(other => ({ ...versionOf(other), other }))
+    ])
+    if (other !== undefined)
+      throw new NightshiftError('NS_E_BLOCK_EXISTS', `${other.tag} of ${other.owner} would run in place of this one`, {
+        remedy: 'choose another name or a higher version in manifest.json, or delete theirs'
+      })
+    const own = all.filter(({ owner }) => owner === user.id).map(({ block }) => block)
+    if (user.id !== OWNER && memoryOf([pushed, ...own]) > MAX_BYTES)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `the blocks of a user may have ${MAX_BYTES / 1024 ** 2} MiB together`,
+        { remedy: 'delete some' }
+      )
+    const now = this.#clock.now()
+    // a member can take a tag first, and must not publish what an administrator pushes in its place
+    const earlier = versions.find(({ tag, owner }) => tag === stored.tag && owner === user.id)
+    const { isPublic = false, createdAt = now } = earlier ?? {}
+    const ownership = { owner: user.id, isPublic, createdAt, updatedAt: now, hash: stored.hash }
+    await this.#blocks.register(stored, pushed.replace, [BLOCK_OWNERS.put(stored.tag, ownership)])
+  }
+
+  /** What a user may use; for an administrator all. */
+  async list(user: User): Promise<readonly OwnedBlock[]> {
+    return (await this.#all()).filter(block => block.isPublic || mayChange(user, block))
+  }
+
+  async #all(): Promise<readonly OwnedBlock[]> {
+    const owners = new Map<string, Ownership>()
+    for await (const [tag, ownership] of BLOCK_OWNERS.entries(this.#store)) owners.set(tag, ownership)
+    return (await this.#blocks.list()).flatMap(found => {
+      const { hash = found.block.hash, ...ownership } = owners.get(found.tag) ?? ownedBy(OWNER, 0)
+      // its tag has got another block since the owners were read, which may be private to another user
+      return hash === found.block.hash ? { ...found, ...ownership } : []
+    })
+  }
+
+  /**
+   * Finds a block, active or not, by `name`, `name@1` or `name@1.2`.
+   * @throws NS_E_BLOCK_UNKNOWN, also when it is private to another user
+   */
+  async get(user: User, name: string): Promise<OwnedBlock> {
+    return resolveTag(
+      name,
+      (await this.list(user)).map(found => ({ ...versionOf(found), found }))
+    ).found
+  }
+
+  /**
+   * The name by which the coordinator finds the block that a user means. It has one namespace: a private block of
+   * another user must not answer to a name.
+   * @throws NS_E_BLOCK_UNKNOWN or NS_E_BLOCK_INACTIVE; NS_E_FORBIDDEN for another member's block that would have
+   * rights of this user
+   */
+  async resolve(user: User, name: string, kind: BlockKind): Promise<string> {
+    if (kind !== 'app' && builtinEngines[kind](name) !== undefined) return name
+    if (name.startsWith('sha256:')) {
+      const block = await this.#blocks.find(name)
+      const pushers = [user.id, OWNER].map(async id => await BLOCK_PUSHERS.get(this.#store, [block.hash, id]))
+      if (!(await Promise.all(pushers)).includes(true)) requireHarmless(user, name, block)
+      return name
+    }
+    // one that is pushed meanwhile would have no owner yet, and count as that of the coordinator's owner
+    const found = await this.#oneByOne(async () => {
+      const visible = (await this.list(user)).map(found => ({ ...versionOf(found), active: found.active, found }))
+      return resolveTag(name, visible).found
+    }).catch((error: unknown) => {
+      throw withEngineNames(error, kind)
+    })
+    if (![user.id, OWNER].includes(found.owner)) requireHarmless(user, found.tag, found.block)
+    // by its hash: its author may give the tag to another block before the job has it
+    return `sha256:${found.block.hash}`
+  }
+
+  /**
+   * Checks parameters against what the blocks of a job say of them.
+   * @throws NS_E_PARAMS_INVALID
+   */
+  async checkParams(
+    user: User,
+    job: { readonly [K in BlockKind]: string } & { readonly params: { readonly [K in BlockKind]: object } }
+  ): Promise<void> {
+    for (const kind of ['partitioner', 'app', 'assembler'] as const) {
+      const name = await this.resolve(user, job[kind], kind)
+      const builtin = kind === 'app' ? undefined : builtinEngines[kind](name)
+      const { paramsSchema } = builtin ?? (await this.#blocks.find(name))
+      await validateParams({ name: job[kind], paramsSchema }, job.params[kind] as Record<string, unknown>, user.id)
+    }
+  }
+
+  /** Lets jobs use a block, or no longer lets them. */
+  async setActive(user: User, name: string, isActive: boolean): Promise<void> {
+    await this.#oneByOne(async () => await this.#blocks.setActive((await this.#own(user, name)).tag, isActive))
+  }
+
+  /** Shows a block to all users, or to its owner alone. */
+  async setPublic(user: User, name: string, isPublic: boolean): Promise<void> {
+    await this.#oneByOne(async () => {
+      const { tag, owner, createdAt, block } = await this.#own(user, name)
+      const ownership = { owner, isPublic, createdAt, updatedAt: this.#clock.now(), hash: block.hash }
+      await this.#store.batch([BLOCK_OWNERS.put(tag, ownership)])
+    })
+  }
+
+  /** Takes a block away. Jobs that have begun keep it. */
+  async delete(user: User, name: string): Promise<string> {
+    return await this.#oneByOne(async () => {
+      const { tag } = await this.#own(user, name)
+      await this.#blocks.remove(tag, [BLOCK_OWNERS.delete(tag)])
+      return tag
+    })
+  }
+
+  async #own(user: User, name: string): Promise<OwnedBlock> {
+    const found = await this.get(user, name)
+    if (mayChange(user, found)) return found
+    throw new NightshiftError('NS_E_FORBIDDEN', `${found.tag} belongs to ${found.owner}`, {
+      remedy: 'ask them, or push one of your own'
+    })
+  }
+}
+
+/** What a block can do in the name of the user who runs it, in words. Only the owner's apps reach into the network. */
+function rightsOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readonly string[] {
+  const { platform, platform_config: config } = manifest
+  return [
+    ...secretsOf({ manifest }).map(id => `read your secret ${id}`),
+    ...(userId === OWNER && platform === 'host' ? ['call programs of your machines'] : []),
+    ...(userId === OWNER && config.network === 'egress' ? ['reach all that your machines reach'] : []),
+    ...((config.network ?? 'none') === 'none' ? [] : ['send your data to the internet'])
+  ]
+}
+
+/** For a block that neither this user nor the owner of the coordinator has pushed. */
+function requireHarmless(user: User, name: string, block: Block): void {
+  const rights = rightsOf(block, user.id)
+  if (rights.length === 0) return
+  throw new NightshiftError('NS_E_FORBIDDEN', `${name} of another user could ${rights.join(' and ')}`, {
+    remedy: 'when you trust what it does, push a copy under a name of your own'
+  })
+}
+
+const ownedBy = (owner: string, at: number): Ownership => ({ owner, isPublic: false, createdAt: at, updatedAt: at })
+const mayChange = (user: User, { owner }: Ownership): boolean => owner === user.id || user.role === 'admin'
+
+function versionOf({ block }: Pick<RegisteredBlock, 'block'>): { readonly name: string; readonly version: string } {
+  const { name, version } = block.manifest
+  return { name, version }
+}

@@ -1,0 +1,227 @@
+import { appendFile, mkdir, open } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { AttemptView } from '../../../coordinator/access/chunks.ts'
+import type { CommandWork } from '../../../coordinator/access/coordinator-access.ts'
+import { linesOfJob, viewsOfJob } from '../../../coordinator/access/job-feeds.ts'
+import type { JobAccess, RunningTask } from '../../../coordinator/access/jobs.ts'
+import type { CoordinatorIo } from '../../../coordinator/io/coordinator-io.ts'
+import type { LogLine } from '../../../coordinator/io/job-logs.ts'
+import type { MachineTask } from '../../../coordinator/reports/machine-load.ts'
+import { NightshiftError } from '../../../model/errors.ts'
+import type { JobView } from '../../../model/job.ts'
+import { removeFile } from '../../../fs/remove-tree.ts'
+import { COMMAND_JOBS } from '../tables.ts'
+import { commandProfile } from './command-profile.ts'
+import { type CommandJobRecord, JobRecorder, type RecordedAttempt } from './job-recorder.ts'
+
+const SAVE_INTERVAL_MS = 5000
+const INTERRUPTED = {
+  code: 'NS_E_ABORTED',
+  message: 'the coordinator stopped while the job ran',
+  remedy: 'a "nightshift map" that is still running continues in a new job; otherwise run it again with --resume'
+}
+
+/** Command jobs, running and ended, behind the same queries as other jobs. */
+export class CommandHistory {
+  readonly #io: CoordinatorIo
+  readonly #dir: string
+  readonly #jobs = new Map<string, JobRecorder>()
+  #writing = Promise.resolve()
+
+  /** @param dir holds a file of attempts for each job */
+  constructor(io: CoordinatorIo, dir: string) {
+    this.#io = io
+    this.#dir = dir
+  }
+
+  async load(): Promise<void> {
+    for await (const record of COMMAND_JOBS.values(this.#io.store)) {
+      const recorder = this.#track(record)
+      if (record.state === 'RUNNING') recorder.end({ state: 'FAILED', machines: [], error: INTERRUPTED })
+    }
+  }
+
+  begin(id: string, name: string, priority: number): JobRecorder {
+    const counts = { total: 0, succeeded: 0, failed: 0, attempts: 0 }
+    const recorder = this.#track({
+      id,
+      name,
+      priority,
+      createdAt: Date.now(),
+      state: 'RUNNING',
+      warnings: [],
+      ...counts
+    })
+    this.#save(recorder)
+    this.#io.changes.tell(id)
+    return recorder
+  }
+
+  ids(): Iterable<string> {
+    return this.#jobs.keys()
+  }
+
+  has(id: string): boolean {
+    return this.#jobs.has(id)
+  }
+
+  get(id: string): JobView {
+    return this.#find(id).view()
+  }
+
+  running(id: string): readonly RunningTask[] {
+    return this.#find(id).running
+  }
+
+  /** How many commands a worker is running, and has completed in the jobs that are still listed. */
+  workOf(peer: string): CommandWork {
+    const work = { running: 0, accepted: 0 }
+    for (const { running, record } of this.#jobs.values()) {
+      work.running += running.filter(({ worker }) => worker === peer).length
+      work.accepted += record.succeededOn?.[peer] ?? 0
+    }
+    return work
+  }
+
+  runningOn(peer: string): readonly MachineTask[] {
+    return [...this.#jobs].flatMap(([jobId, job]) =>
+      job.running
+        .filter(({ worker }) => worker === peer)
+        .map(task => ({ jobId, chunk: task.chunk, runningMs: Date.now() - job.startOf(task) }))
+    )
+  }
+
+  async profile(id: string): ReturnType<JobAccess['profile']> {
+    return await commandProfile(this.#attempts(id))
+  }
+
+  changes(id: string, signal: AbortSignal): AsyncIterable<JobView> {
+    const job = this.#find(id)
+    return viewsOfJob(this.#io, job, () => job.view(), signal)
+  }
+
+  log(...[id, { chunk, follow }, signal]: Parameters<JobAccess['log']>): AsyncIterable<LogLine> {
+    return linesOfJob(this.#io, this.#find(id), line => chunk === undefined || line.chunk === chunk, follow, signal)
+  }
+
+  async attempts(
+    ...[id, { offset, limit, state }, signal]: Parameters<JobAccess['attempts']>
+  ): ReturnType<JobAccess['attempts']> {
+    const tasks: AttemptView[] = []
+    let total = 0
+    for await (const attempt of this.#attempts(id)) {
+      signal.throwIfAborted()
+      if (state !== undefined && attempt.state !== state.toUpperCase()) continue
+      if (total++ >= offset && tasks.length < limit) tasks.push(attempt)
+    }
+    return { tasks, total }
+  }
+
+  async explain(id: string): ReturnType<JobAccess['explain']> {
+    const { state, reason, createdAt, endedAt = Date.now() } = this.get(id)
+    const costs = { executions: 0, first: 0, replicas: 0, retries: 0, own: 0, queueMs: 0, runMs: 0, verifyMs: 0 }
+    const shares = new Map<string, { executions: number; results: number; runMs: number }>()
+    for await (const attempt of this.#attempts(id)) {
+      const share = shares.get(attempt.worker) ?? { executions: 0, results: 0, runMs: 0 }
+      shares.set(attempt.worker, share)
+      costs[attempt.epoch === 1 ? 'first' : 'retries']++
+      if (attempt.state === 'SETTLED') share.results++
+      for (const sum of [costs, share]) {
+        sum.executions++
+        sum.runMs += attempt.usage?.wallMs ?? 0
+      }
+    }
+    const workers = [...shares].map(([worker, share]) => ({ worker, ...share, paid: '0', lost: {} }))
+    const waiting = reason === undefined ? {} : { waiting: reason }
+    return {
+      state,
+      ...waiting,
+      awarded: [],
+      refused: [],
+      times: { RUNNING: endedAt - createdAt },
+      costs: { ...costs, workers }
+    }
+  }
+
+  async remove(id: string): Promise<void> {
+    if (this.#find(id).record.state === 'RUNNING')
+      throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is still running`, {
+        remedy: `end it with "nightshift job abort ${id}"`
+      })
+    this.#jobs.delete(id)
+    await this.#writing
+    await Promise.all([this.#io.logs.remove(id), removeFile(this.#file(id))])
+    await this.#io.store.batch([COMMAND_JOBS.delete(id)])
+    this.#io.changes.tell(id)
+  }
+
+  async removeExpired(): Promise<void> {
+    const { keepJobsMs = 0 } = this.#io.state.config
+    if (keepJobsMs === 0) return
+    for (const [id, { record }] of this.#jobs)
+      if ((record.endedAt ?? Infinity) + keepJobsMs < Date.now()) await this.remove(id)
+  }
+
+  async close(): Promise<void> {
+    for (const job of this.#jobs.values()) if (job.attempts.length > 0) this.#save(job)
+    await this.#writing
+  }
+
+  #track(record: CommandJobRecord): JobRecorder {
+    let [savedAt, told] = [Date.now(), '']
+    const recorder: JobRecorder = new JobRecorder(record, this.#io.logs, () => {
+      if (record.state !== 'RUNNING' || (recorder.attempts.length > 0 && Date.now() - savedAt > SAVE_INTERVAL_MS)) {
+        savedAt = Date.now()
+        this.#save(recorder)
+      }
+      const { state, reason, chunks } = recorder.view()
+      const news = JSON.stringify([state, reason, chunks])
+      if (news !== told) this.#io.changes.tell(record.id)
+      told = news
+    })
+    this.#jobs.set(record.id, recorder)
+    return recorder
+  }
+
+  /** The job does not wait for this: the client's journal, not this record, says what is done. */
+  #save({ record, attempts }: JobRecorder): void {
+    const lines = attempts.splice(0).map(attempt => `${JSON.stringify(attempt)}\n`)
+    this.#writing = this.#writing
+      .then(async () => {
+        await this.#io.store.batch([COMMAND_JOBS.put(record.id, record)])
+        if (lines.length === 0) return
+        await mkdir(this.#dir, { recursive: true })
+        await appendFile(this.#file(record.id), lines.join(''))
+      })
+      .catch((err: unknown) => this.#io.log.error({ err, job: record.id }, 'a command job could not be recorded'))
+  }
+
+  async *#attempts(id: string): AsyncGenerator<RecordedAttempt> {
+    const job = this.#find(id)
+    if (job.attempts.length > 0) this.#save(job)
+    await this.#writing
+    const file = await open(this.#file(id)).catch(() => undefined)
+    try {
+      for await (const line of file?.readLines() ?? []) yield JSON.parse(line) as RecordedAttempt
+    } catch (error) {
+      // a crash can cut off the last line
+      if (!(error instanceof SyntaxError)) throw error
+    } finally {
+      await file?.close()
+    }
+    for (const task of job.running) {
+      const { chunk, attempt: epoch, worker } = task
+      yield { chunk, epoch, worker, state: 'RUNNING', chunkState: 'ACTIVE', price: '0', startedAt: job.startOf(task) }
+    }
+  }
+
+  #file(id: string): string {
+    return join(this.#dir, `${id}.attempts.ndjson`)
+  }
+
+  #find(id: string): JobRecorder {
+    const job = this.#jobs.get(id)
+    if (job === undefined) throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
+    return job
+  }
+}

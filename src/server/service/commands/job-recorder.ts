@@ -1,0 +1,167 @@
+import type { AttemptView } from '../../../coordinator/access/chunks.ts'
+import type { RunningTask } from '../../../coordinator/access/jobs.ts'
+import type { JobMachine } from '../../../coordinator/commands/placement.ts'
+import { describeFailure, inlineText } from '../../../coordinator/commands/results.ts'
+import type { JobLogs } from '../../../coordinator/io/job-logs.ts'
+import { commandAppName, type CommandEvent, type CommandResources, type CommandResult } from '../../../model/command.ts'
+import type { JobError, JobView } from '../../../model/job.ts'
+import { reason } from '../../../model/reasons.ts'
+import { chunkTaskId } from '../../../model/task.ts'
+import { OWNER } from '../people.ts'
+
+/** All that the database holds of a command job: neither its commands nor its environment. */
+export interface CommandJobRecord {
+  readonly id: string
+  readonly name: string
+  readonly createdAt: number
+  readonly priority: number
+  state: 'RUNNING' | 'COMPLETED' | 'FAILED' | 'CANCELLED'
+  endedAt?: number
+  total: number
+  succeeded: number
+  failed: number
+  attempts: number
+  /** successful attempts, by peer id */
+  succeededOn?: Record<string, number>
+  warnings: readonly string[]
+  error?: JobError
+}
+
+/** Earlier releases recorded neither start nor limits. */
+export interface RecordedAttempt extends AttemptView {
+  readonly startedAt?: number
+  readonly limits?: Pick<CommandResources, 'memoryLimitMiB' | 'timeoutMs'>
+}
+
+const keyOf = ({ chunk, attempt, worker }: RunningTask): string => `${chunk}/${attempt}/${worker}`
+
+/** Keeps what `job list`, `job tasks` and `job logs` show of one command job. */
+export class JobRecorder {
+  readonly record: CommandJobRecord
+  /** not yet written */
+  readonly attempts: RecordedAttempt[] = []
+  running: readonly RunningTask[] = []
+  readonly #logs: JobLogs
+  readonly #onChange: () => void
+  #waiting: string | undefined
+  #firstFailure = ''
+  /** when each running attempt was first seen with a slot */
+  #startTimes = new Map<string, number>()
+
+  constructor(record: CommandJobRecord, logs: JobLogs, onChange: () => void) {
+    this.record = record
+    this.#logs = logs
+    this.#onChange = onChange
+  }
+
+  attempt(worker: string, result: CommandResult): void {
+    const id = { chunk: result.seq, epoch: result.attempts }
+    const { cpuMs, peakMemoryBytes, ...limits } = result.resources ?? { cpuMs: 0, peakMemoryBytes: 0 }
+    const usage = { wallMs: Math.round(result.wallMs), cpuMs, peakMemoryBytes }
+    const latestStart = Date.now() - usage.wallMs
+    // the worker's clock may be off
+    const startedAt = result.startedAt < this.record.createdAt ? latestStart : Math.min(result.startedAt, latestStart)
+    const outcome =
+      result.exitCode === 0
+        ? ({ state: 'SETTLED', chunkState: 'DECIDED' } as const)
+        : ({
+            state: 'FAILED',
+            chunkState: 'FAILED',
+            reason: reason('CHUNK_FAILED', `on ${result.machine}: ${describeFailure(result)}`)
+          } as const)
+    this.record.attempts++
+    const succeededOn = (this.record.succeededOn ??= {})
+    if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
+    this.attempts.push({ ...id, worker, price: '0', usage, startedAt, limits, ...outcome })
+    for (const stream of ['stdout', 'stderr'] as const) {
+      const { size } = result[stream]
+      if (size > 0)
+        this.#logs.add(
+          { jobId: this.record.id, ...id },
+          worker,
+          stream,
+          inlineText(result[stream]) || `[${size} bytes, not logged]\n`
+        )
+    }
+  }
+
+  finished(result: CommandResult): void {
+    if (result.exitCode === 0) this.record.succeeded++
+    else if (this.record.failed++ === 0)
+      this.#firstFailure = `command ${result.seq} on ${result.machine}: ${describeFailure(result)}`
+  }
+
+  progress(machines: readonly JobMachine[], waiting: string | undefined): void {
+    this.#waiting = waiting
+    this.running = machines.flatMap(({ peer, assigned, slots, revoked }) =>
+      [...assigned]
+        .slice(0, slots.size + revoked.size)
+        .map(([chunk, { attempts }]) => ({
+          id: chunkTaskId({ jobId: this.record.id, chunk }),
+          chunk,
+          attempt: attempts,
+          worker: peer,
+          state: 'RUNNING'
+        }))
+    )
+    this.#startTimes = new Map(this.running.map(task => [keyOf(task), this.startOf(task)]))
+    this.#onChange()
+  }
+
+  startOf(task: RunningTask): number {
+    return this.#startTimes.get(keyOf(task)) ?? Date.now()
+  }
+
+  end({ state, machines, error }: Omit<Extract<CommandEvent, { type: 'end' }>, 'type'>): void {
+    const { record } = this
+    record.state = state
+    record.endedAt = Date.now()
+    record.warnings = machines.flatMap(({ name, dropped }) =>
+      dropped === undefined ? [] : `${name} was left out: ${dropped}`
+    )
+    if (state === 'FAILED')
+      record.error = error ?? {
+        code: 'NS_E_CHUNK_FAILED',
+        message: `${record.failed} of ${record.total} commands failed; ${this.#firstFailure}`,
+        remedy: 'fix the cause, then run "nightshift map" again with --resume-failed'
+      }
+    this.#logs.ended(record.id)
+    this.progress([], undefined)
+  }
+
+  /** A command appears as a chunk. */
+  view(): JobView {
+    const { total, succeeded, failed, attempts, succeededOn: _, ...shared } = this.record
+    const rate =
+      shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
+    const checks = { batches: 0, audits: 0, revoked: 0, backtracked: 0, comparisons: 0, disagreements: 0 }
+    return {
+      ...shared,
+      ...(this.#waiting === undefined ? {} : { state: 'STALLED', reason: reason('NO_WORKERS', this.#waiting) }),
+      ...(rate > 0 ? { etaMs: Math.ceil(((total - succeeded - failed) * 1000) / rate) } : {}),
+      isCommandJob: true,
+      user: OWNER,
+      app: commandAppName(shared.name),
+      partitioner: 'passthrough',
+      assembler: 'passthrough',
+      verification: {
+        confidence: 99,
+        trust: 'private',
+        checks,
+        overhead: attempts / Math.max(1, succeeded + failed),
+        suspect: false
+      },
+      chunks: { total, done: succeeded, failed, active: this.running.length },
+      rate,
+      cost: '0',
+      ownWork: '0',
+      budget: '0',
+      executions: attempts,
+      disputes: 0,
+      referenceRuns: 0,
+      trustedRuns: 0,
+      strikes: 0,
+      outputs: 0
+    }
+  }
+}

@@ -1,0 +1,117 @@
+import { createHash } from 'node:crypto'
+import pLimit from 'p-limit'
+import type { LedgerAccess } from '../../coordinator/access/ledger.ts'
+import { formatByc, parseByc } from '../../model/bytechip.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Clock, Random, Store } from '../../model/services.ts'
+import { COUPONS, EXCHANGE_RATE } from './tables.ts'
+
+/** ByteChips for the first user who shows its code. The code itself is not stored. */
+export interface Coupon {
+  /** the beginning of the code, by which its maker knows it */
+  readonly id: string
+  readonly hash: string
+  /** ByteChips */
+  readonly amount: string
+  readonly createdAt: number
+  readonly expiresAt?: number
+  readonly redeemedBy?: string
+  readonly redeemedAt?: number
+  /** the ledger has booked it */
+  readonly isPaid?: true
+}
+
+/** What the operator takes for a ByteChip. */
+export interface ExchangeRate {
+  /** such as USD */
+  readonly currency: string
+  /** price of one ByteChip */
+  readonly price: number
+}
+
+const ID_CHARS = 8
+/** letters and digits that look different from each other */
+const LETTERS = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
+const MAX_COUPONS = 100_000
+
+/** Coupons of this coordinator, and its exchange rate. */
+export class Coupons {
+  readonly #store: Store
+  readonly #clock: Clock
+  readonly #random: Random
+  readonly #ledger: LedgerAccess
+  readonly #oneByOne = pLimit(1)
+
+  constructor(store: Store, clock: Clock, random: Random, ledger: LedgerAccess) {
+    this.#store = store
+    this.#clock = clock
+    this.#random = random
+    this.#ledger = ledger
+  }
+
+  /** Makes a coupon and returns its code, for the only time. */
+  async create(amount: string, expiresAt?: number): Promise<{ readonly code: string; readonly coupon: Coupon }> {
+    const units = parseByc(amount)
+    if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'a coupon is for more than nothing')
+    if ((await this.list()).length >= MAX_COUPONS)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_COUPONS} coupons, and more are not allowed`)
+    const letters = [...this.#random.bytes(20)].map(byte => LETTERS[byte % LETTERS.length] ?? '').join('')
+    const coupon: Coupon = {
+      id: letters.slice(0, ID_CHARS),
+      hash: hashOf(letters),
+      amount: formatByc(units),
+      createdAt: this.#clock.now(),
+      ...(expiresAt === undefined ? {} : { expiresAt })
+    }
+    await this.#save(coupon)
+    return { code: letters.replace(/(.{4})(?!$)/g, '$1-'), coupon }
+  }
+
+  async list(): Promise<readonly Coupon[]> {
+    const found: Coupon[] = []
+    for await (const coupon of COUPONS.values(this.#store)) found.push(coupon)
+    return found.sort((a, b) => b.createdAt - a.createdAt)
+  }
+
+  /**
+   * Puts the ByteChips of a coupon into the purse of a user. The user may ask again when the answer was lost.
+   * @throws NS_E_COUPON when there is no such coupon, or it has ended or was used
+   */
+  async redeem(userId: string, code: string): Promise<Coupon> {
+    return await this.#oneByOne(async () => await this.#redeem(userId, code))
+  }
+
+  async #redeem(userId: string, code: string): Promise<Coupon> {
+    const letters = code.toUpperCase().replace(/[^A-Z0-9]/g, '')
+    const coupon = await COUPONS.get(this.#store, letters.slice(0, ID_CHARS) || '-')
+    const now = this.#clock.now()
+    if (coupon === undefined || coupon.hash !== hashOf(letters))
+      throw new NightshiftError('NS_E_COUPON', 'there is no coupon with this code')
+    if (coupon.redeemedBy !== undefined && coupon.redeemedBy !== userId)
+      throw new NightshiftError('NS_E_COUPON', 'this coupon was used already')
+    if (coupon.redeemedBy === undefined && (coupon.expiresAt ?? Infinity) <= now)
+      throw new NightshiftError('NS_E_COUPON', 'this coupon has ended')
+    if (coupon.isPaid === true) return coupon
+    const redeemed: Coupon = { ...coupon, redeemedBy: userId, redeemedAt: coupon.redeemedAt ?? now }
+    // whose it is comes first: after a crash between these steps its user asks again, and the ledger records it once
+    await this.#save(redeemed)
+    await this.#ledger.topUp(coupon.amount, { user: userId, key: `coupon:${coupon.id}`, note: `coupon ${coupon.id}` })
+    const paid: Coupon = { ...redeemed, isPaid: true }
+    await this.#save(paid)
+    return paid
+  }
+
+  async rate(): Promise<ExchangeRate | undefined> {
+    return await EXCHANGE_RATE.get(this.#store)
+  }
+
+  async setRate(rate: ExchangeRate): Promise<void> {
+    await this.#store.batch([EXCHANGE_RATE.put(rate)])
+  }
+
+  async #save(coupon: Coupon): Promise<void> {
+    await this.#store.batch([COUPONS.put(coupon.id, coupon)])
+  }
+}
+
+const hashOf = (letters: string): string => createHash('sha256').update(letters).digest('hex')

@@ -1,0 +1,264 @@
+import type { JobAccess, RunningTask } from '../../coordinator/access/jobs.ts'
+import { requireShare, SHARED_BYTES } from '../../coordinator/io/job-room.ts'
+import type { JobRecord } from '../../coordinator/job-state.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { JobView } from '../../model/job.ts'
+import { memoryOf } from '../../util/json-memory.ts'
+import { type Order, type OrderedJob, orderOf, orderOfCommands } from './stored-order.ts'
+import { OWNER, type User } from './people.ts'
+import { orderingOf, type Orderings } from './sorting.ts'
+
+/** Longest job as text, without its list of files: more could not run, and each answer about the job has all of it. */
+const MAX_JOB_CHARS = 4 * 1024 * 1024
+/** Most memory for the jobs of one user, bytes. This limit and those around it are not for the owner. */
+const MAX_BYTES = 128 * 1024 * 1024
+/** The same with the blocks that each job has with it. */
+const MAX_JOB_BYTES = 512 * 1024 * 1024
+/** Most jobs of one user, ended ones included: lists, fair turns and clean-ups go through all of them. */
+const MAX_JOBS = 10_000
+
+type CommandJobs = Pick<JobAccess, 'ids' | 'has' | 'get' | 'running'>
+
+/** All jobs as users see them: from the first draft on, with what they were made of. Each user sees their own. */
+export class JobList {
+  readonly #jobs: JobAccess
+  readonly #commands: CommandJobs | undefined
+  readonly #orders = new Map<string, Order>()
+  readonly #sizes = new WeakMap<Order, number>()
+  /** sorted once, until an order is added or removed */
+  #newestFirst: readonly Order[] | undefined
+  /** how many jobs there were when orders and jobs were matched; undefined when orders changed since */
+  #matched: number | undefined
+  readonly #orderings: Orderings<Order>
+  readonly #listeners = new Set<(id: string) => void>()
+
+  constructor(jobs: JobAccess, commands?: CommandJobs) {
+    this.#commands = commands
+    if (commands !== undefined)
+      jobs.onChange(id => {
+        if (this.hasStarted(id) !== this.#orders.has(id)) this.#matched = undefined
+      })
+    this.#jobs = jobs
+    const record = ({ id }: Order): Readonly<JobRecord> | undefined => jobs.record(id)
+    this.#orderings = {
+      createdAt: order => order.createdAt,
+      startedAt: order => this.#summary(order.id)?.createdAt ?? Infinity,
+      endedAt: order => this.#summary(order.id)?.endedAt ?? Infinity,
+      name: order => order.name,
+      state: order => this.#summary(order.id)?.state ?? 'DRAFT',
+      paymentAmount: order => Number(record(order)?.spent ?? 0),
+      numChunks: order => record(order)?.chunkCount ?? 0,
+      appId: order => order.app,
+      templateId: order => order.templateId
+    }
+  }
+
+  /**
+   * Finds a job that the user may see, by its id or a unique beginning of it.
+   * @throws NS_E_JOB_UNKNOWN, also for a job of another user
+   */
+  get(user: User, id: string): OrderedJob {
+    if (!this.#orders.has(id)) this.#matchJobs()
+    const full = this.#orders.has(id) ? id : this.#complete(user, id)
+    const order = this.#orders.get(full)
+    if (order === undefined || !this.#isThere(order) || !maySee(user, order))
+      throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
+    return this.#withJob(order)
+  }
+
+  /** Whether a job of either kind has exactly this id. */
+  hasStarted(id: string): boolean {
+    return this.#jobs.has(id) || this.#commands?.has(id) === true
+  }
+
+  /** For requests that need a job's stored input or output. */
+  refuseCommandJob(id: string): void {
+    if (this.#commands?.has(id) === true)
+      throw new NightshiftError(
+        'NS_E_JOB_STATE',
+        `job ${id} ran commands in a directory, and its files are only there`,
+        {
+          remedy:
+            'repeat "nightshift map" there with --resume-failed to rerun failures, ' +
+            'or with --isolated for a job that has stored results and a receipt'
+        }
+      )
+  }
+
+  runningTasks(id: string): readonly RunningTask[] {
+    return (this.#commands?.has(id) === true ? this.#commands : this.#jobs).running(id)
+  }
+
+  isVisible(user: User, id: string): boolean {
+    if (!this.#orders.has(id)) this.#matchJobs()
+    const order = this.#orders.get(id)
+    return order !== undefined && this.#isThere(order) && maySee(user, order)
+  }
+
+  /** The user's jobs, newest first or as asked for; those of everybody for an administrator. */
+  page(
+    user: User,
+    { offset, limit, orderBy, wanted }: JobsWanted
+  ): { readonly total: number; readonly ids: readonly string[] } {
+    this.#matchJobs()
+    const all = (this.#newestFirst ??= [...this.#orders.values()].sort((a, b) => b.createdAt - a.createdAt))
+    const { states } = wanted ?? {}
+    const text = wanted?.text?.toLowerCase()
+    const isWanted = (order: Order): boolean =>
+      maySee(user, order) &&
+      (text === undefined || `${order.id} ${order.name} ${order.app}`.toLowerCase().includes(text)) &&
+      (states === undefined || states.includes(this.#summary(order.id)?.state ?? 'DRAFT'))
+    // an administrator who wants all of them gets a page without a look at each
+    const found = wanted === undefined && user.role === 'admin' ? all : all.filter(isWanted)
+    const ordering = orderingOf(orderBy, this.#orderings)
+    const page = (ordering === undefined ? found : [...found].sort(ordering)).slice(offset, offset + limit)
+    return { total: found.length, ids: page.map(({ id }) => id) }
+  }
+
+  /** What each of these jobs takes on the disk, bytes. */
+  async sizesOf(ids: readonly string[]): Promise<ReadonlyMap<string, number | undefined>> {
+    const sized = await this.#jobs.withSizes(ids.filter(id => this.#jobs.has(id)).map(id => this.#jobs.get(id)))
+    return new Map(sized.map(({ id, bytes }) => [id, bytes]))
+  }
+
+  /** Tasks that machines have at the moment, of all the jobs that the user may see. */
+  running(user: User): readonly (RunningTask & { readonly jobId: string })[] {
+    this.#matchJobs()
+    return [...this.#orders.values()]
+      .filter(order => maySee(user, order) && this.#summary(order.id)?.state === 'RUNNING')
+      .flatMap(({ id }) => this.runningTasks(id).map(task => ({ jobId: id, ...task })))
+  }
+
+  /** Calls `listener` with each job that is made, changes or is removed, until the returned function is called. */
+  onChange(listener: (id: string) => void): () => void {
+    const stop = this.#jobs.onChange(listener)
+    this.#listeners.add(listener)
+    return () => {
+      stop()
+      this.#listeners.delete(listener)
+    }
+  }
+
+  /** What is known under exactly this id, of any user. */
+  order(id: string): Order | undefined {
+    return this.#orders.get(id)
+  }
+
+  /** Those of all users that did not start yet. */
+  drafts(): readonly Order[] {
+    return [...this.#orders.values()].filter(({ id, isStarted }) => isStarted !== true && !this.#jobs.has(id))
+  }
+
+  /** Takes an order in, in place of an earlier one with its id. */
+  put(order: Order): OrderedJob {
+    this.#orders.set(order.id, order)
+    this.#noteChange(order.id)
+    return this.#withJob(order)
+  }
+
+  remove(id: string): void {
+    this.#orders.delete(id)
+    this.#noteChange(id)
+  }
+
+  /** @throws NS_E_TOO_LARGE when this order is more than its user may have besides the others */
+  requireRoom(order: Order, sharedBytes = SHARED_BYTES): void {
+    if (order.user === OWNER) return
+    if (JSON.stringify({ ...order, files: [] }).length > MAX_JOB_CHARS) {
+      throw new NightshiftError('NS_E_TOO_LARGE', `a job may have ${MAX_JOB_CHARS / 1024 ** 2} MiB besides its files`, {
+        remedy: 'send long parameters as a file'
+      })
+    }
+    let [jobs, bytes, jobBytes, ofOthers] = [1, this.#sizeOf(order), 0, 0]
+    for (const other of this.#orders.values()) {
+      if (other.user === OWNER || other.id === order.id) continue
+      if (other.user !== order.user) {
+        ofOthers += this.#sizeOf(other) + (other.jobBytes ?? 0)
+        continue
+      }
+      jobs++
+      bytes += this.#sizeOf(other)
+      jobBytes += other.jobBytes ?? 0
+    }
+    if (jobs > MAX_JOBS) {
+      throw new NightshiftError('NS_E_TOO_LARGE', `a user may have ${MAX_JOBS} jobs, ended ones included`, {
+        remedy: 'delete those that are no longer needed'
+      })
+    }
+    if (bytes <= MAX_BYTES && bytes + jobBytes <= MAX_JOB_BYTES)
+      return requireShare(bytes + jobBytes, ofOthers, sharedBytes)
+    throw new NightshiftError('NS_E_TOO_LARGE', `the jobs of a user may have ${MAX_BYTES / 1024 ** 2} MiB together`, {
+      remedy: 'delete some, or send long parameters as a file'
+    })
+  }
+
+  #commandJob(id: string): JobView | undefined {
+    return this.#commands?.has(id) === true ? this.#commands.get(id) : undefined
+  }
+
+  #summary(id: string): Pick<JobRecord, 'state' | 'createdAt' | 'endedAt'> | undefined {
+    return this.#jobs.record(id) ?? this.#commandJob(id)
+  }
+
+  #sizeOf(order: Order): number {
+    const size = this.#sizes.get(order) ?? memoryOf(order)
+    this.#sizes.set(order, size)
+    return size
+  }
+
+  /** Jobs that did not begin as an order get one in memory, and orders of removed jobs go. */
+  #matchJobs(): void {
+    if (this.#matched === this.#jobs.count) return
+    for (const id of this.#jobs.ids()) if (!this.#orders.has(id)) this.put(orderOf(id, this.#jobs.submitted(id)))
+    for (const id of this.#commands?.ids() ?? []) {
+      const job = this.#orders.has(id) ? undefined : this.#commandJob(id)
+      if (job !== undefined) this.put(orderOfCommands(job))
+    }
+    for (const order of this.#orders.values()) if (!this.#isThere(order)) this.remove(order.id)
+    this.#matched = this.#jobs.count
+  }
+
+  #noteChange(id: string): void {
+    this.#newestFirst = undefined
+    this.#matched = undefined
+    for (const listener of this.#listeners) listener(id)
+  }
+
+  /** False for the order of a job that was removed, by command or because its time was over. */
+  #isThere(order: Order): boolean {
+    return order.isStarted !== true || this.hasStarted(order.id)
+  }
+
+  #withJob(order: Order): OrderedJob {
+    const { id } = order
+    const job = this.#commandJob(id)
+    if (job !== undefined) return { order, job, entered: { RUNNING: job.createdAt } }
+    return this.#jobs.has(id) ? { order, job: this.#jobs.get(id), entered: this.#jobs.entered(id) } : { order }
+  }
+
+  #complete(user: User, start: string): string {
+    const prefix = start.startsWith('j-') ? start : `j-${start}`
+    const found = [...this.#orders.values()].filter(order => order.id.startsWith(prefix) && maySee(user, order))
+    if (found.length > 1)
+      throw new NightshiftError('NS_E_JOB_UNKNOWN', `${start} is the beginning of ${found.length} job ids`, {
+        remedy: 'give more of the id'
+      })
+    return prefix.length > 2 ? (found[0]?.id ?? '') : ''
+  }
+}
+
+interface JobsWanted {
+  readonly offset: number
+  readonly limit: number
+  /** see `orderingOf` */
+  readonly orderBy?: string | undefined
+  readonly wanted?: JobFilter
+}
+
+interface JobFilter {
+  readonly text?: string
+  /** states of the coordinator, and DRAFT */
+  readonly states?: readonly string[]
+}
+
+const maySee = (user: User, order: Order): boolean => order.user === user.id || user.role === 'admin'

@@ -1,0 +1,65 @@
+import { createHmac } from 'node:crypto'
+import { hostname } from 'node:os'
+import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Clock } from '../../model/services.ts'
+import { JOIN_SECRET_BYTES, writeJoinCode } from '../../network/join-code.ts'
+import type { Joins } from '../../network/joining.ts'
+import type { ServiceKey } from './service-key.ts'
+
+interface JoinContext {
+  readonly key: ServiceKey
+  readonly clock: Clock
+  readonly coordinator: Pick<CoordinatorAccess, 'addresses' | 'addOwnMachine'>
+  /** of the private network that this coordinator is in */
+  readonly networkKey?: Uint8Array
+}
+
+/**
+ * Codes with which machines join this coordinator as its owner's. One code serves any number of machines until it ends.
+ * None is stored: the secret of a code follows from its end and the coordinator's own key, so codes survive restarts.
+ */
+export class JoinCodes implements Joins {
+  readonly name = hostname()
+  readonly #context: JoinContext
+
+  constructor(context: JoinContext) {
+    this.#context = context
+  }
+
+  create(lifeMs: number): { readonly code: string; readonly endsAt: number } {
+    const { clock, coordinator, networkKey } = this.#context
+    const endsAt = Math.ceil((clock.now() + lifeMs) / 1000)
+    const code = writeJoinCode({
+      addresses: placesOf(coordinator.addresses()),
+      endsAt,
+      secret: this.secretFor(endsAt),
+      ...(networkKey === undefined ? {} : { networkKey })
+    })
+    return { code, endsAt: endsAt * 1000 }
+  }
+
+  secretFor(endsAt: number): Uint8Array {
+    const key = this.#context.key.for('join')
+    return createHmac('sha256', key).update(String(endsAt)).digest().subarray(0, JOIN_SECRET_BYTES)
+  }
+
+  async accept(peer: string, { endsAt, name }: { readonly endsAt: number; readonly name: string }): Promise<void> {
+    const { clock, coordinator } = this.#context
+    if (endsAt * 1000 < clock.now())
+      throw new NightshiftError(
+        'NS_E_JOIN',
+        `this join code ended at ${new Date(endsAt * 1000).toLocaleString('en-GB')}`
+      )
+    await coordinator.addOwnMachine(peer, name)
+  }
+}
+
+/** Where other machines find this one; its own loopback only where there is nothing else. */
+function placesOf(addresses: readonly string[]): readonly string[] {
+  const places = addresses
+    .filter(address => !address.includes('/p2p-circuit'))
+    .map(address => address.replace(/\/p2p\/\w+$/, ''))
+  const others = places.filter(address => !/^\/(ip4\/127\.|ip6\/::1\/)/.test(address))
+  return others.length > 0 ? others : places
+}

@@ -1,0 +1,107 @@
+import { win32 } from 'node:path'
+import type { OpenPlace } from '../../coordinator/io/coordinator-io.ts'
+import { isRemote, kindOf } from '../../model/address.ts'
+import type { DataLocation } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Submission } from '../../model/job.ts'
+import { pathProblem } from '../../model/paths.ts'
+import { type Login, nameOfPlace, placeOf } from '../../data/sources/locations.ts'
+import type { Connections } from '../../data/sources/network-guard.ts'
+import { openRemoteStore } from '../../data/sources/remote-stores.ts'
+import { OWNER } from './people.ts'
+import type { Secrets } from './secrets.ts'
+import type { ServiceKey } from './service-key.ts'
+import type { Uploads } from './uploads.ts'
+
+interface PlacesContext {
+  readonly secrets: Secrets
+  readonly key: ServiceKey
+  readonly uploads: Uploads
+  readonly connections: Connections
+}
+
+/** Opens the places that users name, with their own secrets and never with keys of this machine. */
+export class Places {
+  readonly #context: PlacesContext
+
+  constructor(context: PlacesContext) {
+    this.#context = context
+  }
+
+  /** @throws NS_E_CONFIG naming what is missing, or NS_E_SECRET */
+  async open({ id, user }: { readonly id: string; readonly user: string }, location: DataLocation): Promise<OpenPlace> {
+    const { uploads, connections } = this.#context
+    if (kindOf(location) === 'file') {
+      const name = firstText(location.params?.['name'])
+      // a client may name it by its whole path
+      const file = [name, win32.basename(name)].find(path => pathProblem(path) === undefined) ?? 'data.bin'
+      return { store: uploads.store(id, file), name: 'the upload' }
+    }
+    const safe = this.sealed(user, location)
+    const place = placeOf(safe, await this.#loginOf(user, safe))
+    // the libraries of Google and Azure would read an answer of a member's server into memory, however long
+    const allowsEndpoints = connections.allowsEndpoints && user === OWNER
+    return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: nameOfPlace(place) }
+  }
+
+  /** A location as it may be stored. Older clients put keys into it in place of the id of a secret: they are sealed. */
+  sealed(user: string, location: DataLocation): DataLocation {
+    if (!isRemote(location)) return location
+    const { accessKey, access_key, username, secretKey, secret_key, password, ...params } = location.params ?? {}
+    requireShortTexts(location)
+    const address = firstText(params['url'])
+    const url = URL.canParse(address) ? new URL(address) : undefined
+    const name = firstText(accessKey, access_key, username, url?.username)
+    const secret = firstText(secretKey, secret_key, password, url?.password)
+    if (url !== undefined && url.username + url.password !== '') {
+      url.username = ''
+      url.password = ''
+      params['url'] = url.href
+    }
+    if (secret !== '') params['sealedKey'] = this.#context.key.seal(secret, `location/${user}`)
+    return { ...location, params: { ...params, ...(name === '' ? {} : { accessKey: name }) } }
+  }
+
+  /** A job, or an order of one, with both its locations as they may be stored. */
+  sealedIn<T extends Pick<Submission, 'dataSource' | 'dataDestination'>>(user: string, job: T): T {
+    const { dataSource, dataDestination } = job
+    return {
+      ...job,
+      ...(dataSource === undefined ? {} : { dataSource: this.sealed(user, dataSource) }),
+      ...(dataDestination === undefined ? {} : { dataDestination: this.sealed(user, dataDestination) })
+    }
+  }
+
+  async #loginOf(user: string, location: DataLocation): Promise<Login | undefined> {
+    const { secrets, key } = this.#context
+    const { params = {} } = location
+    const secretId = firstText(params['secretId'], params['secret_id'])
+    if (secretId !== '')
+      return await (kindOf(location) === 'url' ? secrets.webLogin(user, secretId) : secrets.login(user, secretId))
+    const sealed = firstText(params['sealedKey'])
+    if (sealed === '') return undefined
+    try {
+      return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }
+    } catch (cause) {
+      // any user can send one, so it says nothing of damage here
+      throw new NightshiftError('NS_E_SECRET', 'params.sealedKey was not sealed by this coordinator for this user', {
+        remedy: 'send the key itself, or the id of a secret',
+        cause
+      })
+    }
+  }
+}
+
+/** Longest address, name or key in a location, characters. Signed addresses have a few thousand. */
+const MOST_CHARS = 8192
+
+/** To read the host of an address, or the name of a bucket, takes a time that grows with the square of its length. */
+function requireShortTexts({ params: { sealedKey: _, ...params } = {} }: DataLocation): void {
+  if (Object.values(params).some(value => typeof value === 'string' && value.length > MOST_CHARS))
+    throw new NightshiftError('NS_E_TOO_LARGE', `a place for data has a text of more than ${MOST_CHARS} characters`, {
+      remedy: 'check its address and its names'
+    })
+}
+
+const firstText = (...values: readonly unknown[]): string =>
+  values.find((value): value is string => typeof value === 'string' && value !== '') ?? ''

@@ -1,0 +1,152 @@
+import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
+import type { Clock, Store } from '../../model/services.ts'
+import type { Variables } from '../../model/task.ts'
+import type { Login } from '../../data/sources/locations.ts'
+import { memoryOf } from '../../util/json-memory.ts'
+import type { ServiceKey } from './service-key.ts'
+import { SECRETS } from './tables.ts'
+
+/** Kinds of secrets; `s3` is the older name of `aws`. */
+export const SECRET_TYPES = ['aws', 's3', 'gcp', 'gcs', 'storj', 'azure', 'http', 'other'] as const
+
+/** What may be told of a secret. */
+export interface Secret {
+  /** chosen by its user */
+  readonly id: string
+  readonly name: string
+  readonly secretType: string
+  readonly accessKey: string
+  readonly params: Readonly<Record<string, string>>
+  readonly expiresAt?: number
+  readonly createdAt: number
+}
+
+export interface StoredSecret extends Secret {
+  /** the secret key, encrypted */
+  readonly sealed: string
+  /** the session token of temporary keys, encrypted */
+  readonly sealedToken?: string
+}
+
+const MAX_SECRETS = 100
+/** Of one secret without its secret key: each request for one reads all of its user. */
+const MAX_BYTES = 32 * 1024
+
+/** Keys of users for places where their data is. They are encrypted on disk, and never shown again. */
+export class Secrets {
+  readonly #store: Store
+  readonly #key: ServiceKey
+  readonly #clock: Clock
+
+  constructor(store: Store, key: ServiceKey, clock: Clock) {
+    this.#store = store
+    this.#key = key
+    this.#clock = clock
+  }
+
+  /** Stores a secret, in place of an earlier one with the same type and id. `params.sessionToken` is secret too. */
+  async set(userId: string, secret: Omit<Secret, 'createdAt'>, secretKey: string): Promise<void> {
+    if (memoryOf(secret) > MAX_BYTES)
+      throw new NightshiftError('NS_E_TOO_LARGE', `a secret may have ${MAX_BYTES / 1024} KiB beside its secret key`, {
+        remedy: 'send fewer params, or shorter ones'
+      })
+    const all = await this.list(userId)
+    const isNew = !all.some(({ id, secretType }) => id === secret.id && secretType === secret.secretType)
+    if (isNew && all.length >= MAX_SECRETS)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_SECRETS} secrets, and more are not allowed`, {
+        remedy: 'delete some'
+      })
+    const place = [userId, secret.secretType, secret.id]
+    const sealed = this.#key.seal(secretKey, place.join('/'))
+    const { sessionToken, ...params } = secret.params
+    const token = sessionToken ? { sealedToken: this.#key.seal(sessionToken, `token:${place.join('/')}`) } : {}
+    await this.#store.batch([SECRETS.put(place, { ...secret, params, createdAt: this.#clock.now(), sealed, ...token })])
+  }
+
+  async list(userId: string, type?: string): Promise<readonly Secret[]> {
+    const found: Secret[] = []
+    for await (const { sealed: _, sealedToken: __, ...secret } of SECRETS.values(this.#store, userId))
+      if (type === undefined || type === '' || secret.secretType === type) found.push(secret)
+    return found
+  }
+
+  async delete(userId: string, type: string, id: string): Promise<void> {
+    if (!(await this.#named(userId, id)).some(({ secretType }) => secretType === type)) throw noSecret(id)
+    await this.#store.batch([SECRETS.delete([userId, type, id])])
+  }
+
+  /**
+   * Opens a secret for a job of its user.
+   * @throws NS_E_SECRET when it is not there, or has ended
+   */
+  async login(userId: string, id: string): Promise<Login> {
+    return this.#open(userId, usualOf(await this.#named(userId, id), id))
+  }
+
+  /**
+   * The same for a web server, which is shown the key itself and may be a stranger's. None where the secret is for
+   * something else, as that of a job is for both of its places.
+   */
+  async webLogin(userId: string, id: string): Promise<Login | undefined> {
+    const named = await this.#named(userId, id)
+    const secret = named.find(isForWeb) ?? usualOf(named, id)
+    return isForWeb(secret) ? this.#open(userId, secret) : undefined
+  }
+
+  /**
+   * The secrets that a block names, as variables of its environment: `<id>_ACCESS_KEY` and `<id>_SECRET_KEY`, or just
+   * `<id>` for the type `other`. A shell cannot read every id, so each name is there in capitals, too.
+   * @throws NS_E_SECRET when one is not there, or has ended; NS_E_TOO_LARGE
+   */
+  async variables(userId: string, ids: readonly string[]): Promise<Variables> {
+    const variables: Record<string, string> = {}
+    const named = ids.length === 0 ? [] : await this.#named(userId, ...ids)
+    let bytes = 0
+    for (const id of new Set(ids)) {
+      const secret = usualOf(named, id)
+      const { accessKey, secretKey, params } = this.#open(userId, secret)
+      const token = params['sessionToken'] ?? ''
+      bytes += Buffer.byteLength(accessKey + secretKey + token)
+      for (const name of new Set([id, id.toUpperCase().replace(/[^A-Z0-9]/g, '_')]))
+        if (secret.secretType === 'other') variables[name] = secretKey
+        else
+          Object.assign(variables, {
+            [`${name}_ACCESS_KEY`]: accessKey,
+            [`${name}_SECRET_KEY`]: secretKey,
+            ...(token === '' ? {} : { [`${name}_SESSION_TOKEN`]: token })
+          })
+    }
+    if (bytes <= LIMITS.secretBytes) return variables
+    throw new NightshiftError('NS_E_TOO_LARGE', `the secrets ${ids.join(', ')} have ${bytes} bytes together`, {
+      remedy: `an app may have ${LIMITS.secretBytes} bytes of them`
+    })
+  }
+
+  /** Those of all types that have one of these ids. */
+  async #named(userId: string, ...ids: readonly string[]): Promise<readonly StoredSecret[]> {
+    const found: StoredSecret[] = []
+    for await (const secret of SECRETS.values(this.#store, userId)) if (ids.includes(secret.id)) found.push(secret)
+    return found
+  }
+
+  #open(userId: string, { id, sealed, sealedToken, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
+    if ((expiresAt ?? Infinity) <= this.#clock.now())
+      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
+    const place = [userId, secretType, id].join('/')
+    const token =
+      sealedToken === undefined ? undefined : { sessionToken: this.#key.open(sealedToken, `token:${place}`) }
+    return { accessKey, secretKey: this.#key.open(sealed, place), params: { ...params, ...token } }
+  }
+}
+
+const isForWeb = ({ secretType }: Secret): boolean => secretType === 'http'
+const noSecret = (id: string): NightshiftError => new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
+
+/** One id may name the keys of both places of a job, and a web server's are asked for by their type. */
+function usualOf(secrets: readonly StoredSecret[], id: string): StoredSecret {
+  const named = secrets.filter(secret => secret.id === id)
+  const secret = named.find(secret => !isForWeb(secret)) ?? named[0]
+  if (secret === undefined) throw noSecret(id)
+  return secret
+}

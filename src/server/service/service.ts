@@ -1,0 +1,158 @@
+import { join } from 'node:path'
+import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
+import type { Clock, Random, Store } from '../../model/services.ts'
+import { type Connections, openConnections } from '../../data/sources/network-guard.ts'
+import { DiskReserve, requireDatabaseSpace } from '../../fs/disk-reserve.ts'
+import type { Logger } from '../../util/logger.ts'
+import { Catalog } from './catalog.ts'
+import type { CommandService } from './commands/command-service.ts'
+import { ContentRights } from './content-rights.ts'
+import { Coupons } from './coupons.ts'
+import { JobList } from './job-list.ts'
+import { JoinCodes } from './join-codes.ts'
+import { Orders } from './orders.ts'
+import { People } from './people.ts'
+import { Places } from './places.ts'
+import { Secrets } from './secrets.ts'
+import { Sessions } from './sessions.ts'
+import { loadServiceKey, type ServiceKey } from './service-key.ts'
+import { Templates } from './templates.ts'
+import { Uploads } from './uploads.ts'
+import { Webhooks } from './webhooks.ts'
+
+export interface ServiceOptions {
+  readonly dataDir: string
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+  /** users' data may come from addresses inside the coordinator's own network */
+  readonly allowInnerSources: boolean
+  /** the public addresses of that network's routers, which count as inside; default: none */
+  readonly routers?: () => readonly string[]
+  readonly log: Logger
+  /** of the private network that this coordinator is in */
+  readonly networkKey?: Uint8Array
+}
+
+/** What must be there before a coordinator starts, because its jobs use it. */
+export interface ServiceParts {
+  readonly key: ServiceKey
+  readonly secrets: Secrets
+  readonly uploads: Uploads
+  readonly places: Places
+  readonly connections: Connections
+  /** the store for what may be long, or many */
+  readonly records: Store
+  /** @throws NS_E_DISK while a write would wait for space */
+  readonly requireSpace: () => Promise<void>
+}
+
+export async function openServiceParts({
+  dataDir,
+  store,
+  clock,
+  allowInnerSources,
+  routers
+}: ServiceOptions): Promise<ServiceParts> {
+  const key = await loadServiceKey(dataDir)
+  const records = sparingDisk(store, new DiskReserve(dataDir))
+  const secrets = new Secrets(records, key, clock)
+  const uploads = new Uploads(join(dataDir, 'uploads'))
+  const connections = openConnections(allowInnerSources, routers)
+  const places = new Places({ secrets, key, uploads, connections })
+  const requireSpace = async (): Promise<void> => await requireDatabaseSpace(dataDir)
+  return { key, secrets, uploads, connections, records, places, requireSpace }
+}
+
+/** The coordinator waits when its disk is full, so people may not take the last of it. Deletions pass. */
+function sparingDisk(store: Store, reserve: DiskReserve): Store {
+  return {
+    get: async key => await store.get(key),
+    range: bounds => store.range(bounds),
+    close: async () => await store.close(),
+    batch: async writes => {
+      const bytes = writes.reduce((sum, { value = '' }) => sum + value.length, 0)
+      if (bytes === 0) await store.batch(writes)
+      else await reserve.record(bytes, async () => await store.batch(writes))
+    }
+  }
+}
+
+/** Everything that people can do with a coordinator, each for their own: what the HTTP API offers. */
+export interface Service extends ServiceParts {
+  readonly coordinator: CoordinatorAccess
+  readonly commands: CommandService
+  readonly people: People
+  readonly sessions: Sessions
+  readonly joinCodes: JoinCodes
+  readonly templates: Templates
+  readonly orders: Orders
+  readonly jobList: JobList
+  /** apps and engines */
+  readonly catalog: Catalog
+  readonly rights: ContentRights
+  readonly coupons: Coupons
+  readonly webhooks: Webhooks
+}
+
+export async function openService(
+  { store, clock, random, log, networkKey }: ServiceOptions,
+  parts: ServiceParts,
+  coordinator: CoordinatorAccess,
+  commands: CommandService
+): Promise<Service> {
+  const people = await People.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
+  const joinCodes = new JoinCodes({
+    key: parts.key,
+    clock,
+    coordinator,
+    ...(networkKey === undefined ? {} : { networkKey })
+  })
+  const sessions = await Sessions.open({ store, clock, random })
+  const { key, uploads, places, connections, records } = parts
+  const templates = new Templates(records, clock, places)
+  const { jobs, blocks, ledger } = coordinator
+  const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
+  const catalog: Catalog = new Catalog(records, clock, blocks, rights)
+  const jobList = new JobList(jobs, commands.history)
+  const orders = await Orders.open({
+    store: records,
+    key,
+    people,
+    jobs,
+    list: jobList,
+    templates,
+    catalog,
+    rights,
+    uploads,
+    places,
+    clock,
+    random
+  })
+  const coupons = new Coupons(store, clock, random, ledger)
+  const webhooks = await Webhooks.open({
+    store: records,
+    key,
+    clock,
+    random,
+    jobs,
+    commands: commands.history,
+    connections,
+    log
+  })
+  return {
+    ...parts,
+    coordinator,
+    commands,
+    people,
+    sessions,
+    joinCodes,
+    templates,
+    orders,
+    jobList,
+    catalog,
+    rights,
+    coupons,
+    webhooks
+  }
+}

@@ -1,0 +1,126 @@
+import { schemaCheck } from '../../data/blocks/json-file.ts'
+import type { JobAccess } from '../../coordinator/access/jobs.ts'
+import { isRemote, kindOf } from '../../model/address.ts'
+import type { Block, DataLocation, Template } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { type EngineChoice, type JobView, type Submission, SubmissionSchema } from '../../model/job.ts'
+import { describeErrors } from '../../util/schema-errors.ts'
+
+export type Params = Readonly<Record<string, unknown>>
+
+/** What a user wants to have run. It can be changed until it runs; then a job with the same id exists. */
+export interface Order {
+  readonly id: string
+  readonly user: string
+  readonly createdAt: number
+  readonly name: string
+  readonly description: string
+  /** empty when its blocks were named one by one */
+  readonly templateId: string
+  readonly app: string
+  readonly partitioner: string
+  readonly assembler: string
+  readonly params: { readonly partitioner: Params; readonly app: Params; readonly assembler: Params }
+  readonly dataSource?: DataLocation
+  readonly dataDestination?: DataLocation
+  /** content that was uploaded before, as input */
+  readonly files?: readonly FileRef[]
+  /** limits and wishes; those that the model does not know are ignored */
+  readonly config: Params
+  /** its job was started; when there is no job now, it was removed */
+  readonly isStarted?: true
+  /** what its job has in memory besides */
+  readonly jobBytes?: number
+}
+
+/** Fields of an order that a user sends. What is left out comes from the template. */
+export type OrderChange = {
+  readonly [K in keyof Omit<Order, 'id' | 'user' | 'createdAt' | 'params' | 'isStarted' | 'jobBytes'>]?: Order[K]
+} & { readonly params?: { readonly [K in keyof Order['params']]?: Params } }
+
+/** An order, and its job once it runs. */
+export interface OrderedJob {
+  readonly order: Order
+  readonly job?: JobView
+  /** when the job came into each of its states, as far as that is known */
+  readonly entered?: ReturnType<JobAccess['entered']>
+}
+
+/** Published examples name the temporary bucket as a source, too: the job would run without any input. */
+export function requireSource({ dataSource }: Pick<OrderChange, 'dataSource'>): void {
+  if (dataSource !== undefined && kindOf(dataSource) === 'bucket')
+    throw new NightshiftError('NS_E_CONFIG', 'the temporary bucket takes results, and has no input for a job', {
+      remedy: 'name it as dataDestination; for a file of yours use the dataSource "file", which takes an upload'
+    })
+}
+
+/** What a template says of a job. It may have fields of any other name, and an order has some that it must not set. */
+export function partsOf(template: Template): OrderChange {
+  const { description, app, partitioner, assembler, dataSource, dataDestination } = template
+  return {
+    description,
+    app,
+    partitioner,
+    assembler,
+    ...(dataSource === undefined ? {} : { dataSource }),
+    ...(dataDestination === undefined ? {} : { dataDestination })
+  }
+}
+
+/** Parameters of the same block replace each other. */
+export function merged(base: Order['params'] | undefined, change: OrderChange['params'] = {}): Order['params'] {
+  return { partitioner: {}, app: {}, assembler: {}, ...base, ...change }
+}
+
+/** The order of a job that did not begin as one. */
+export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAccess['submitted']>): Order {
+  const { name, description, app, partitioner, assembler, params, dataSource, dataDestination, config } = spec
+  const tagOf = ({ manifest }: Block): string => `${manifest.name}@${manifest.version}`
+  const nameOf = (engine: EngineChoice): string => ('builtin' in engine ? engine.builtin : tagOf(engine.block))
+  return {
+    id,
+    user,
+    createdAt,
+    name,
+    description,
+    templateId: '',
+    app: tagOf(app),
+    partitioner: nameOf(partitioner),
+    assembler: nameOf(assembler),
+    params,
+    ...(dataSource === undefined ? {} : { dataSource }),
+    ...(dataDestination === undefined ? {} : { dataDestination }),
+    config,
+    isStarted: true
+  }
+}
+
+/** A command job as an order, for the job list. */
+export function orderOfCommands({ id, user, createdAt, name, app, partitioner, assembler, priority }: JobView): Order {
+  const pipeline = { app, partitioner, assembler, params: merged(undefined), config: { trust: 'private', priority } }
+  return { id, user, createdAt, name, description: '', templateId: '', ...pipeline, isStarted: true }
+}
+
+const checkRequest = schemaCheck(SubmissionSchema)
+const CONFIG_KEYS = Object.keys(SubmissionSchema.properties.config.properties)
+
+/** The job as the coordinator takes it. Throws NS_E_CONFIG naming every field that is wrong. */
+export function submissionOf(order: Order): Submission {
+  const { name, description, app, partitioner, assembler, params, files = [], dataSource, dataDestination } = order
+  const request = {
+    name: name || order.id,
+    description,
+    app,
+    partitioner,
+    assembler,
+    params,
+    source: files,
+    ...(dataSource !== undefined && (isRemote(dataSource) || kindOf(dataSource) === 'file') ? { dataSource } : {}),
+    ...(dataDestination !== undefined && isRemote(dataDestination) ? { dataDestination } : {}),
+    config: Object.fromEntries(Object.entries(order.config).filter(([key]) => CONFIG_KEYS.includes(key)))
+  }
+  const errors = checkRequest(request)
+  if (errors === undefined) return request as unknown as Submission
+  throw new NightshiftError('NS_E_CONFIG', `the job cannot run like this: ${describeErrors(errors)}`)
+}

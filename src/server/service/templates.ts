@@ -1,0 +1,174 @@
+import { normaliseTemplate } from '../../data/blocks/template.ts'
+import type { JsonObject } from '../../data/blocks/json-file.ts'
+import type { DataLocation, Template } from '../../model/block.ts'
+import { withoutMoney } from '../../model/bytechip.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Clock, Store } from '../../model/services.ts'
+import { compacted, memoryOf } from '../../util/json-memory.ts'
+import type { Orderings } from './sorting.ts'
+import { OWNER } from './people.ts'
+import type { Places } from './places.ts'
+import { TEMPLATES } from './tables.ts'
+
+export interface StoredTemplate extends Template {
+  /** the id of its user */
+  readonly owner: string
+  readonly isPublic: boolean
+  /** the name of the block in whose folder it was; none where its user stored it */
+  readonly cameWith?: string
+  /** says nothing while it is private */
+  readonly publicSince: number
+  readonly createdAt: number
+  readonly updatedAt: number
+}
+
+/** What lists of templates can be ordered by. */
+export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {
+  id: template => template.id,
+  createdAt: template => template.createdAt,
+  updatedAt: template => template.updatedAt
+}
+
+/** Of one user. All templates are in memory. */
+const MAX_TEMPLATES = 10_000
+const MAX_BYTES = 16 * 1024 * 1024
+
+/** Templates of jobs. A user sees their own, and those that others have made public. */
+export class Templates {
+  readonly #store: Store
+  readonly #clock: Clock
+  readonly #places: Pick<Places, 'sealedIn'>
+  /** read once: after each change, a request would have its own copy of those of all users in memory */
+  #stored: Promise<Map<string, StoredTemplate>> | undefined
+
+  constructor(store: Store, clock: Clock, places: Pick<Places, 'sealedIn'>) {
+    this.#store = store
+    this.#clock = clock
+    this.#places = places
+  }
+
+  /**
+   * Stores a template in place of an earlier one of this user with the same id.
+   * @throws NS_E_TEMPLATE_INVALID
+   */
+  async set(userId: string, raw: JsonObject, cameWith?: string): Promise<StoredTemplate> {
+    const { isPublic, owner: _, userName: __, createdAt: ___, updatedAt: ____, cameWith: _____, ...rest } = raw
+    // clients send null for what a template lacks
+    const filled = Object.fromEntries(Object.entries(rest).filter(([, value]) => value !== null))
+    const template = this.#places.sealedIn(userId, normaliseTemplate(filled, 'the template'))
+    const [all, key] = [await this.#byKey(), keyOf(userId, template.id)]
+    const earlier = all.get(key)
+    const others = [...all.values()].filter(other => other.owner === userId && other !== earlier)
+    if (others.length >= MAX_TEMPLATES || memoryOf([template, ...others]) > MAX_BYTES)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `a user may have ${MAX_TEMPLATES} templates, and ${MAX_BYTES / 1024 ** 2} MiB of them`,
+        { remedy: 'delete some, or make them shorter' }
+      )
+    const now = this.#clock.now()
+    const stored: StoredTemplate = {
+      ...template,
+      owner: userId,
+      ...(cameWith === undefined ? {} : { cameWith }),
+      isPublic: typeof isPublic === 'boolean' ? isPublic : (earlier?.isPublic ?? false),
+      publicSince: earlier?.isPublic === true ? earlier.publicSince : now,
+      createdAt: earlier?.createdAt ?? now,
+      updatedAt: now
+    }
+    await this.#store.batch([TEMPLATES.put(key, stored)])
+    all.set(key, compacted(stored))
+    return stored
+  }
+
+  /**
+   * Stores the template in the folder of a block, unless its id means one that did not come with that block. A stranger
+   * may have chosen the id, to have their app run on the data of a private job, and on their machines.
+   * @returns whether it was stored
+   */
+  async setOfBlock(userId: string, template: Template, block: string): Promise<boolean> {
+    const meant = (await this.list(userId)).find(({ id }) => id === template.id)
+    if (meant !== undefined && [userId, OWNER].includes(meant.owner) && meant.cameWith !== block) return false
+    await this.set(userId, template, block)
+    return true
+  }
+
+  /** Those of all users. */
+  async all(): Promise<readonly StoredTemplate[]> {
+    return [...(await this.#byKey())].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, template]) => template)
+  }
+
+  async #byKey(): Promise<Map<string, StoredTemplate>> {
+    return await (this.#stored ??= templatesIn(this.#store).catch((error: unknown) => {
+      this.#stored = undefined
+      throw error
+    }))
+  }
+
+  /**
+   * The template that each id means for a user, in this order: their own, a public one of the coordinator's owner, the
+   * one that is public longest. So no member can have theirs shown in place of one that a job would get.
+   *
+   * What other members say of where data is, and of money, stays out: it could send results and secrets of this user
+   * elsewhere, and spend more than they mean to. Keys in a template are for jobs of its own user.
+   */
+  async list(userId: string): Promise<readonly StoredTemplate[]> {
+    const all = await this.all()
+    const open = all.filter(({ owner, isPublic }) => isPublic && owner !== userId)
+    const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => a.publicSince - b.publicSince)
+    const meant = new Map<string, StoredTemplate>()
+    for (const template of [
+      ...all.filter(({ owner }) => owner === userId),
+      ...open.filter(({ owner }) => owner === OWNER).map(withoutKeys),
+      ...ofMembers.map(harmless)
+    ])
+      if (!meant.has(template.id)) meant.set(template.id, template)
+    return [...meant.values()]
+  }
+
+  /** @throws NS_E_TEMPLATE_INVALID when the id means none for this user */
+  async get(userId: string, id: string): Promise<StoredTemplate> {
+    const found = (await this.list(userId)).find(template => template.id === id)
+    if (found !== undefined) return found
+    throw new NightshiftError('NS_E_TEMPLATE_INVALID', `there is no template ${id}`, {
+      remedy: '"nightshift template list" shows all templates; "nightshift app push" adds that of an app'
+    })
+  }
+
+  async delete(userId: string, id: string): Promise<void> {
+    const [all, key] = [await this.#byKey(), keyOf(userId, id)]
+    if (!all.has(key)) throw new NightshiftError('NS_E_TEMPLATE_INVALID', `${userId} has no template ${id}`)
+    await this.#store.batch([TEMPLATES.delete(key)])
+    all.delete(key)
+  }
+}
+
+function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): StoredTemplate {
+  const open = ({ params = {}, ...location }: DataLocation): DataLocation => {
+    const { accessKey: _, sealedKey: __, ...others } = params
+    return { ...location, params: others }
+  }
+  return {
+    ...rest,
+    ...(dataSource === undefined ? {} : { dataSource: open(dataSource) }),
+    ...(dataDestination === undefined ? {} : { dataDestination: open(dataDestination) })
+  }
+}
+
+/** Without fields that its user made up: each copy would take room for all numbers below a name like "3000". */
+function harmless(template: StoredTemplate): StoredTemplate {
+  const { id, description, app, partitioner, assembler, params, config } = template
+  const { owner, isPublic, publicSince, createdAt, updatedAt } = template
+  return {
+    ...{ id, description, app, partitioner, assembler, params, config: withoutMoney(config) },
+    ...{ owner, isPublic, publicSince, createdAt, updatedAt }
+  }
+}
+
+/** As the database gives it back, which has no halves of characters. */
+const keyOf = (userId: string, id: string): string => `${userId}/${id}`.toWellFormed()
+
+async function templatesIn(store: Store): Promise<Map<string, StoredTemplate>> {
+  const all = new Map<string, StoredTemplate>()
+  for await (const [key, template] of TEMPLATES.entries(store)) all.set(key, template)
+  return all
+}

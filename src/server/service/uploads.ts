@@ -1,0 +1,98 @@
+import { createReadStream } from 'node:fs'
+import { type FileHandle, mkdir, open, readdir, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { NightshiftError } from '../../model/errors.ts'
+import { JOB_ID_PATTERN } from '../../model/task.ts'
+import type { RemoteStore } from '../../data/sources/remote-stores.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { DiskReserve } from '../../fs/disk-reserve.ts'
+import { whileOwn } from '../../fs/same-owners.ts'
+import { removeFile } from '../../fs/remove-tree.ts'
+import { Turns } from '../../util/waiting-line.ts'
+
+/** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
+export class Uploads {
+  readonly #dir: () => string
+  readonly #reserve: DiskReserve
+  /** by id: a file that is made after its removal would be that of the next job with this id, which users choose */
+  readonly #turns = new Turns()
+
+  constructor(dir: string) {
+    this.#dir = whileOwn(dir)
+    this.#reserve = new DiskReserve(dir)
+  }
+
+  /** How many bytes of a job's file are here. */
+  async size(jobId: string): Promise<number> {
+    return (await stat(this.#file(jobId)).catch(() => undefined))?.size ?? 0
+  }
+
+  /**
+   * Adds to a job's file.
+   * @param from where `data` belongs: 0 begins the file again, its present size goes on
+   * @returns the size of the file now
+   * @throws NS_E_USAGE when the file here ends elsewhere
+   */
+  async write(jobId: string, from: number, data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<number> {
+    const file = await this.#inTurn(jobId, async () => await this.#open(jobId, from))
+    let end = from
+    const reserve = this.#reserve
+    const counted = async function* (): AsyncGenerator<Uint8Array> {
+      for await (const part of data) {
+        end += part.length
+        if (end > LIMITS.inputBytes)
+          throw new NightshiftError('NS_E_TOO_LARGE', `an upload may have ${LIMITS.inputBytes} bytes`)
+        await reserve.admit(part.length)
+        yield part
+      }
+    }
+    await pipeline(counted, file.createWriteStream(), { signal })
+    return end
+  }
+
+  async #open(jobId: string, from: number): Promise<FileHandle> {
+    const size = await this.size(jobId)
+    if (from !== 0 && from !== size)
+      throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot go on at ${from}`, {
+        remedy: `go on at byte ${size}`
+      })
+    await mkdir(this.#dir(), { recursive: true, mode: 0o700 })
+    return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
+  }
+
+  async #inTurn<T>(jobId: string, work: () => Promise<T>): Promise<T> {
+    const endTurn = await this.#turns.take(jobId, new AbortController().signal)
+    return await work().finally(endTurn)
+  }
+
+  /** A job's file as a place to read its input from. */
+  store(jobId: string, name: string): RemoteStore {
+    return {
+      list: async () => {
+        const size = await this.size(jobId)
+        return [
+          { path: name, size, open: start => createReadStream(this.#file(jobId), { start: Math.min(start, size) }) }
+        ]
+      },
+      write: async () => {
+        throw new NightshiftError('NS_E_CONFIG', 'an upload is no destination', { remedy: 'use a bucket' })
+      }
+    }
+  }
+
+  async remove(jobId: string): Promise<void> {
+    await this.#inTurn(jobId, async () => await removeFile(this.#file(jobId)))
+  }
+
+  /** Removes the files of jobs that need none any more. */
+  async keepOnly(isNeeded: (jobId: string) => boolean): Promise<void> {
+    const there = await readdir(this.#dir()).catch(() => [])
+    for (const jobId of there) if (!isNeeded(jobId)) await removeFile(join(this.#dir(), jobId))
+  }
+
+  #file(jobId: string): string {
+    if (!JOB_ID_PATTERN.test(jobId)) throw new NightshiftError('NS_E_JOB_UNKNOWN', 'this is no id of a job')
+    return join(this.#dir(), jobId)
+  }
+}

@@ -1,0 +1,365 @@
+import { createHmac } from 'node:crypto'
+import { fetch } from 'undici'
+import type { JobAccess } from '../../coordinator/access/jobs.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { JobView } from '../../model/job.ts'
+import type { Clock, Random, Store } from '../../model/services.ts'
+import type { JobState } from '../../model/states.ts'
+import type { Connections } from '../../data/sources/network-guard.ts'
+import { deadline } from '../../util/deadline.ts'
+import { retryAfterMs } from '../../util/http/retry-after.ts'
+import type { Logger } from '../../util/logger.ts'
+import { backoff } from '../../util/backoff.ts'
+import type { ServiceKey } from './service-key.ts'
+import { DELIVERIES, TOLD_STATES, WEBHOOKS } from './tables.ts'
+
+/** What a webhook can be told of. */
+export const WEBHOOK_EVENTS = ['job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted'] as const
+export type WebhookEvent = (typeof WEBHOOK_EVENTS)[number]
+
+/** An address of a user that hears of their jobs. */
+export interface Webhook {
+  readonly id: string
+  readonly userId: string
+  readonly url: string
+  readonly events: readonly WebhookEvent[]
+  readonly createdAt: number
+  /** why the last message did not arrive; absent when it did */
+  readonly lastError?: string
+}
+
+export interface StoredWebhook extends Webhook {
+  /** what its messages are signed with, encrypted */
+  readonly sealed: string
+}
+
+/** A message that has not arrived yet. */
+export interface Delivery {
+  /** the same at every try, so that a receiver can tell repetitions */
+  readonly id: string
+  readonly webhookId: string
+  readonly seq: number
+  readonly body: string
+  readonly madeAt: number
+  readonly failures: number
+  readonly nextAt: number
+}
+
+const MAX_PER_USER = 20
+/** Messages that wait for one webhook, and their characters: a user can make the error of a job long. */
+const MAX_WAITING = 1000
+const MAX_WAITING_CHARS = 2 * 1024 * 1024
+const ANSWER_MS = 15_000
+/** A message that did not arrive for so long is given up, milliseconds. */
+const PATIENCE_MS = 3 * 86_400_000
+const RETRY = { firstMs: 5_000, mostMs: 6 * 3_600_000 }
+/** Messages on their way at a time, for each user: slow addresses of one do not hold up the others. */
+const AT_ONCE = 4
+
+interface WebhooksContext {
+  readonly store: Store
+  readonly key: ServiceKey
+  readonly clock: Clock
+  readonly random: Random
+  readonly jobs: JobAccess
+  readonly commands?: Pick<JobAccess, 'ids' | 'has' | 'get'>
+  readonly connections: Connections
+  readonly log: Logger
+}
+
+/**
+ * Tells users' programs when their jobs change, signed as the "Standard Webhooks" specification says. A message is on
+ * disk before it is sent, and stays there until its receiver has answered 2xx.
+ */
+export class Webhooks {
+  readonly #context: WebhooksContext
+  readonly #hooks = new Map<string, StoredWebhook>()
+  readonly #waiting = new Map<string, Delivery>()
+  readonly #told = new Map<string, string>()
+  readonly #ended = new AbortController()
+  /** how many messages of each user are on their way */
+  readonly #underWay = new Map<string, number>()
+  readonly #sending = new Map<string, Promise<void>>()
+  #seq = 0
+  #timer: NodeJS.Timeout | undefined
+  #watching: Promise<void> = Promise.resolve()
+
+  private constructor(context: WebhooksContext) {
+    this.#context = context
+  }
+
+  static async open(context: WebhooksContext): Promise<Webhooks> {
+    const webhooks = new Webhooks(context)
+    const { store, jobs } = context
+    for await (const hook of WEBHOOKS.values(store)) webhooks.#hooks.set(hook.id, hook)
+    for await (const delivery of DELIVERIES.values(store)) {
+      webhooks.#waiting.set(delivery.id, delivery)
+      webhooks.#seq = Math.max(webhooks.#seq, delivery.seq)
+    }
+    const gone: string[] = []
+    for await (const [id, event] of TOLD_STATES.entries(store)) {
+      if (jobs.has(id) || context.commands?.has(id) === true) webhooks.#told.set(id, event)
+      else gone.push(id)
+    }
+    if (gone.length > 0) await store.batch(gone.map(id => TOLD_STATES.delete(id)))
+    webhooks.#watching = webhooks
+      .#watch()
+      .catch((err: unknown) =>
+        context.log.error({ err }, 'webhooks are told of no more jobs until the coordinator starts again')
+      )
+    webhooks.#sendDue()
+    return webhooks
+  }
+
+  async close(): Promise<void> {
+    this.#ended.abort()
+    clearTimeout(this.#timer)
+    await Promise.allSettled([this.#watching, ...this.#sending.values()])
+  }
+
+  list(userId: string): readonly Webhook[] {
+    return [...this.#hooks.values()].filter(hook => hook.userId === userId).map(shown)
+  }
+
+  /** Adds a webhook. Its signing secret is shown only here. */
+  async add(
+    userId: string,
+    url: string,
+    events: readonly WebhookEvent[]
+  ): Promise<{ readonly webhook: Webhook; readonly secret: string }> {
+    const { random, clock, key } = this.#context
+    if (!/^https?:\/\//i.test(url) || !URL.canParse(url) || new URL(url).username !== '')
+      throw new NightshiftError('NS_E_USAGE', 'this is no address that can be told of jobs', {
+        remedy: 'write https://HOST/PATH, without a user name or password'
+      })
+    if (this.list(userId).length >= MAX_PER_USER)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_PER_USER} webhooks, and more are not allowed`)
+    const id = `wh_${Buffer.from(random.bytes(12)).toString('hex')}`
+    const secret = `whsec_${Buffer.from(random.bytes(32)).toString('base64')}`
+    const hook: StoredWebhook = { id, userId, url, events, createdAt: clock.now(), sealed: key.seal(secret, id) }
+    await this.#save(hook)
+    return { webhook: shown(hook), secret }
+  }
+
+  /** Removes a webhook, with what it was not told yet. */
+  async remove(userId: string, id: string): Promise<void> {
+    this.#find(userId, id)
+    const left = this.#waitingFor(id)
+    // first here: what is on its way must not bring it back
+    this.#hooks.delete(id)
+    for (const delivery of left) this.#waiting.delete(delivery.id)
+    await this.#context.store.batch([WEBHOOKS.delete(id), ...left.map(({ seq }) => DELIVERIES.delete([id, seq]))])
+  }
+
+  /**
+   * Sends a message at once to see whether it arrives.
+   * @throws NS_E_OUTPUT_UNWRITABLE with the reason when it does not
+   */
+  async test(userId: string, id: string): Promise<void> {
+    const hook = this.#find(userId, id)
+    const body = JSON.stringify({ type: 'test', timestamp: this.#timestamp(), data: {} })
+    const { error } = await this.#post(hook, this.#deliveryOf(hook, body))
+    await this.#noteEnd(hook, error)
+    if (error !== undefined)
+      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be told: ${error}`, {
+        remedy: 'check the address, and that its server answers 2xx'
+      })
+  }
+
+  #find(userId: string, id: string): StoredWebhook {
+    const hook = this.#hooks.get(id)
+    if (hook?.userId === userId) return hook
+    throw new NightshiftError('NS_E_USAGE', `there is no webhook ${id}`, {
+      remedy: '"nightshift webhook list" shows yours'
+    })
+  }
+
+  /** Notes what happens to jobs, first what happened while the coordinator was not there. */
+  async #watch(): Promise<void> {
+    const { jobs } = this.#context
+    const { signal } = this.#ended
+    const note = async (id: string): Promise<void> =>
+      await this.#noteChange(id).catch((err: unknown) => {
+        // the disk may be full; those of other jobs may find room
+        if (!signal.aborted) this.#context.log.error({ err, job: id }, 'webhooks could not be told of a job')
+      })
+    for (const id of [...jobs.ids(), ...(this.#context.commands?.ids() ?? [])]) await note(id)
+    for await (const id of jobs.changedJobs(signal)) await note(id)
+  }
+
+  async #noteChange(id: string): Promise<void> {
+    const { jobs, commands, store } = this.#context
+    const commandJob = commands?.has(id) === true ? commands.get(id) : undefined
+    const exists = commandJob !== undefined || jobs.has(id)
+    // a user can make and remove jobs without end
+    if (!exists) this.#told.delete(id)
+    if (this.#hooks.size === 0 || !exists) return
+    const { user, createdAt } = commandJob ?? jobs.submitted(id)
+    const event = eventOf((commandJob ?? jobs.record(id))?.state)
+    const told = this.#told.get(id)
+    const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
+    if (event === told || hooks.length === 0) return
+    const job = commandJob ?? jobs.get(id)
+    const body = JSON.stringify({ type: event, timestamp: this.#timestamp(), data: dataOf(job) })
+    const deliveries = hooks
+      // a job that ended before anybody asked is no news
+      .filter(
+        hook => hook.events.includes(event) && (told !== undefined || (job.endedAt ?? createdAt) >= hook.createdAt)
+      )
+      .filter(hook => hasRoom(this.#waitingFor(hook.id)))
+      .map(hook => this.#deliveryOf(hook, body))
+    await store.batch([
+      TOLD_STATES.put(id, event),
+      ...deliveries.map(delivery => DELIVERIES.put([delivery.webhookId, delivery.seq], delivery))
+    ])
+    this.#told.set(id, event)
+    for (const delivery of deliveries) this.#waiting.set(delivery.id, delivery)
+    if (deliveries.length > 0) this.#sendDue()
+  }
+
+  /** Sends messages whose time has come, and sleeps until the next one. */
+  #sendDue(): void {
+    clearTimeout(this.#timer)
+    if (this.#ended.signal.aborted) return
+    const now = this.#context.clock.now()
+    let next = Infinity
+    for (const delivery of this.#waiting.values()) {
+      if (this.#sending.has(delivery.id)) continue
+      if (delivery.nextAt > now) next = Math.min(next, delivery.nextAt)
+      else this.#sendInTurn(delivery)
+    }
+    if (next < Infinity) this.#timer = setTimeout(() => this.#sendDue(), next - now).unref()
+  }
+
+  /** A message whose user has no turn free waits in no line: there it would outlast its webhook, and all limits. */
+  #sendInTurn(delivery: Delivery): void {
+    const userId = this.#hooks.get(delivery.webhookId)?.userId ?? ''
+    const count = (): number => this.#underWay.get(userId) ?? 0
+    if (count() >= AT_ONCE) return
+    this.#underWay.set(userId, count() + 1)
+    const sending = this.#deliver(delivery)
+      .catch((err: unknown) =>
+        this.#context.log.error({ err, webhook: delivery.webhookId }, 'a message could not be kept')
+      )
+      .finally(() => {
+        this.#underWay.set(userId, count() - 1)
+        this.#sending.delete(delivery.id)
+        this.#sendDue()
+      })
+    this.#sending.set(delivery.id, sending)
+  }
+
+  async #deliver(delivery: Delivery): Promise<void> {
+    const { store, clock } = this.#context
+    const hook = this.#hooks.get(delivery.webhookId)
+    const { error, waitMs = 0 } = hook === undefined ? {} : await this.#post(hook, delivery)
+    // a node that ends keeps what is on disk as it is
+    if (error !== undefined && this.#ended.signal.aborted) return
+    const now = clock.now()
+    const place = [delivery.webhookId, delivery.seq] as const
+    // a message may have been made while its webhook was removed: it would be due again at once, for good
+    const isRemoved = !this.#hooks.has(delivery.webhookId)
+    if (error === undefined || isRemoved || now - delivery.madeAt > PATIENCE_MS) {
+      await store.batch([DELIVERIES.delete(place)])
+      this.#waiting.delete(delivery.id)
+    } else {
+      const failures = delivery.failures + 1
+      const delay = Math.max(Math.min(waitMs, PATIENCE_MS), backoff(RETRY, failures, Math.random()))
+      const later = { ...delivery, failures, nextAt: now + delay }
+      // first here: where the disk is full it waits all the same, behind those that were not tried yet
+      this.#waiting.delete(later.id)
+      this.#waiting.set(later.id, later)
+      await store.batch([DELIVERIES.put(place, later)])
+    }
+    if (hook !== undefined) await this.#noteEnd(hook, error)
+  }
+
+  /** Returns why the message did not arrive, and how long its server asks to wait. */
+  async #post(hook: StoredWebhook, { id, body }: Delivery): Promise<{ error?: string; waitMs?: number }> {
+    const { key, connections, clock } = this.#context
+    try {
+      const secret = Buffer.from(key.open(hook.sealed, hook.id).slice('whsec_'.length), 'base64')
+      const seconds = Math.floor(clock.now() / 1000)
+      const signature = createHmac('sha256', secret).update(`${id}.${seconds}.${body}`).digest('base64')
+      const response = await fetch(hook.url, {
+        method: 'POST',
+        body,
+        dispatcher: connections.dispatcher,
+        redirect: 'manual',
+        signal: deadline(ANSWER_MS, this.#ended.signal),
+        headers: {
+          'content-type': 'application/json',
+          'webhook-id': id,
+          'webhook-timestamp': String(seconds),
+          'webhook-signature': `v1,${signature}`
+        }
+      })
+      await response.body?.cancel()
+      if (response.ok) return {}
+      return { error: `its server answered ${response.status}`, waitMs: retryAfterMs(response.headers) }
+    } catch (error) {
+      return { error: errorMessage((error as Error).cause ?? error) }
+    }
+  }
+
+  async #noteEnd(hook: StoredWebhook, lastError: string | undefined): Promise<void> {
+    if (hook.lastError === lastError || !this.#hooks.has(hook.id)) return
+    const { lastError: _, ...rest } = hook
+    await this.#save({ ...rest, ...(lastError === undefined ? {} : { lastError }) })
+  }
+
+  async #save(hook: StoredWebhook): Promise<void> {
+    this.#hooks.set(hook.id, hook)
+    await this.#context.store.batch([WEBHOOKS.put(hook.id, hook)])
+  }
+
+  #deliveryOf({ id: webhookId }: Webhook, body: string): Delivery {
+    const { random, clock } = this.#context
+    const now = clock.now()
+    const id = `msg_${Buffer.from(random.bytes(12)).toString('hex')}`
+    return { id, webhookId, seq: ++this.#seq, body, madeAt: now, failures: 0, nextAt: now }
+  }
+
+  #waitingFor(webhookId: string): readonly Delivery[] {
+    return [...this.#waiting.values()].filter(delivery => delivery.webhookId === webhookId)
+  }
+
+  #timestamp(): string {
+    return new Date(this.#context.clock.now()).toISOString()
+  }
+}
+
+const hasRoom = (waiting: readonly Delivery[]): boolean =>
+  waiting.length < MAX_WAITING && waiting.reduce((chars, { body }) => chars + body.length, 0) < MAX_WAITING_CHARS
+
+function eventOf(state: JobState | undefined): WebhookEvent {
+  switch (state) {
+    case 'STALLED':
+      return 'job.stalled'
+    case 'COMPLETED':
+      return 'job.completed'
+    case 'FAILED':
+      return 'job.failed'
+    case 'CANCELLED':
+      return 'job.aborted'
+    default:
+      return 'job.running'
+  }
+}
+
+const dataOf = ({ id, name, state, app, chunks, cost, createdAt, endedAt, reason, error }: JobView): object => ({
+  jobId: id,
+  name,
+  state,
+  app,
+  chunks,
+  cost,
+  createdAt: new Date(createdAt).toISOString(),
+  endedAt: endedAt === undefined ? null : new Date(endedAt).toISOString(),
+  reason: reason ?? null,
+  error: error ?? null
+})
+
+function shown({ sealed: _, ...webhook }: StoredWebhook): Webhook {
+  return webhook
+}

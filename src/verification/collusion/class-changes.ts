@@ -1,0 +1,168 @@
+import { reason } from '../../model/reasons.ts'
+import { attemptIsLive } from '../../model/states.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  hostOf,
+  openAttempts,
+  revealedAttempts
+} from '../../coordinator/attempt.ts'
+import { type Chunk, chunksAt, type Job, type Lack } from '../../coordinator/job-state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { auditWholeBatch } from '../pipeline/audits.ts'
+import { filesDueMs } from '../pipeline/awaited-files.ts'
+import { doubtWorker } from '../pipeline/strikes.ts'
+import { endAttempt, requeue, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
+import {
+  chunkNumericClass,
+  comparesByClass,
+  withoutOpen,
+  workerClass
+} from '../../coordinator/scheduling/comparability.ts'
+import { hostsThere, workersThere } from './credit.ts'
+import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
+import { awardedWorkers, canBeTaken, mayRun } from '../../coordinator/scheduling/eligibility.ts'
+import { once } from '../../coordinator/scheduling/leases.ts'
+import { COALITION, fixedReplicas } from '../../coordinator/scheduling/trust.ts'
+
+// A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.
+// So a chunk that a class does not decide begins again in another, and its job avoids that class for a while.
+
+/** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
+export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
+  const begun = chunkNumericClass(chunk) ?? ''
+  if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
+  // one that has died out may come back
+  if (classes.has(begun)) {
+    job.avoidedClasses.add(begun)
+    job.avoidance.since = turn.now
+  }
+  doubtContradicted(turn, job, chunk)
+  for (const attempt of openAttempts(chunk)) auditWholeBatch(job, attempt)
+  const why = reason(
+    'NUMERIC_CLASS_DIFFERS',
+    `no worker of its numeric class "${begun}" is left to check its result: the chunk runs again on other machines`
+  )
+  for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+  chunk.quorum = fixedReplicas(job) ?? 1
+  delete chunk.audit
+  requeue(turn, job, chunk)
+  return true
+}
+
+/**
+ * No other class can tell which of these results is wrong, so one that most do not share has failed its check. Else a
+ * liar would be rid of each audit that finds a lie, and those that find none would let all others count.
+ */
+function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
+  const results = revealedAttempts(chunk)
+  for (const attempt of results) {
+    const agreeing = results.filter(other => countedValue(other) === countedValue(attempt))
+    if (2 * agreeing.length <= results.length) doubtWorker(turn, { job, chunk, attempt })
+  }
+}
+
+/** Those of these classes in which a worker may begin the chunk. */
+function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySet<string>): readonly string[] {
+  const anew = withoutOpen(chunk)
+  const able = awardedWorkers(state, job).filter(worker => mayRun(job, anew, worker, Infinity))
+  return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
+}
+
+/** How long a class has for a result that is missing, and how long it is avoided at first. */
+function patienceMs(job: Job): number {
+  return 2 * filesDueMs(job)
+}
+
+/** Runs that a class may lose for one result. A stranger could wear a chunk out long before the time is over. */
+const MOST_LOST = 8
+
+function lostRuns(chunk: Chunk): number {
+  return attemptsIn(chunk, 'FAILED', 'EXPIRED').length
+}
+
+function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): Lack {
+  const [numericClass, results] = [chunkNumericClass(chunk), resultsOf(chunk).length]
+  if (before === undefined || before.numericClass !== numericClass || results > before.results)
+    return { numericClass, results, lostBefore: lostRuns(chunk), ms: 0, seenAt: now }
+  // one that is audited has waited for its batch before
+  const moreMs = lacksResult(chunk) ? Math.max(0, now - before.seenAt) : 0
+  // after a break workers need their time again
+  return { ...before, ms: Math.min(before.ms + moreMs, now - state.heardSince), seenAt: now }
+}
+
+/**
+ * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
+ * worker of another class has nothing to do. In a class that is avoided already, only audits have that time.
+ * Else the coordinator runs them, if it can. One that loses many runs there is moved at once.
+ */
+export function leaveSlowClasses(turn: Turn, job: Job): void {
+  if (!comparesByClass(job)) return
+  const { state, now } = turn
+  const classes = once(() => decisiveClasses(turn, job))
+  const idleClasses = once(() => {
+    const idle = awardedWorkers(state, job).filter(({ inFlight }) => inFlight.size === 0)
+    return [...classes()].filter(numericClass => idle.some(worker => workerClass(job, worker) === numericClass))
+  })
+  endAvoidance(job, now)
+  // the classes that are avoided may be all that can run a chunk
+  const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).find(({ state }) => state === 'PENDING')
+  if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
+    job.avoidedClasses.clear()
+  for (const index of job.lacks.keys()) if (!job.active.has(index)) job.lacks.delete(index)
+  for (const chunk of chunksAt(job, job.active)) {
+    const lack = lackOf(turn, chunk, job.lacks.get(chunk.index))
+    job.lacks.set(chunk.index, lack)
+    if (chunk.state !== 'ACTIVE' || !lacksResult(chunk)) continue
+    const begun = chunkNumericClass(chunk) ?? ''
+    const isOverdue = lack.ms > patienceMs(job)
+    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
+    const isWearingOut = lostRuns(chunk) - lack.lostBefore >= MOST_LOST
+    if (!(isOverdue || isAvoided || isWearingOut) || !isLeftToFew(turn, job, chunk)) continue
+    const hasMoved = (isWearingOut || hasOtherClass(idleClasses(), chunk)) && changeClass(turn, job, chunk, classes())
+    if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
+  }
+}
+
+/**
+ * A stranger can have an honest class avoided, and hold the job in one that depends on itself. The time doubles while
+ * no chunk gets done: one that no class can decide would have many runs without pay.
+ */
+function endAvoidance(job: Job, now: number): void {
+  const { avoidance, avoidedClasses, record } = job
+  if (record.verified > avoidance.verified) avoidance.inVain = 0
+  if (avoidedClasses.size === 0 || now - avoidance.since <= patienceMs(job) * 2 ** avoidance.inVain) return
+  avoidedClasses.clear()
+  avoidance.inVain++
+  avoidance.verified = record.verified
+}
+
+/** One that was asked for and is not shown may never be. */
+function resultsOf(chunk: Chunk): readonly Attempt[] {
+  return attemptsIn(chunk, 'COMMITTED', 'REVEALED').filter(
+    attempt => attempt.state !== 'COMMITTED' || attempt.reveal.askedAt === undefined
+  )
+}
+
+function lacksResult(chunk: Chunk): boolean {
+  const open = openAttempts(chunk)
+  if (open.length === 0 || open.some(({ trusted }) => trusted)) return false
+  // the quorum does not grow while a copy runs, and strangers can see to it that one always does
+  return resultsOf(chunk).length < Math.max(chunk.quorum, open.length)
+}
+
+/** Audits and disputes that are cut short would be left to accomplices, which answer at once. */
+function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
+  if (!chunk.disputed) return chunk.audit === undefined && resultsOf(chunk).length > 0
+  return !chunk.attempts.some(attempt => attemptIsLive(attempt.state)) && !canBeTaken(state, job, chunk)
+}
+
+/** True where the hosts that run a chunk, or could, may all cheat together. */
+function isLeftToFew({ state }: Turn, job: Job, chunk: Chunk): boolean {
+  const running = attemptsIn(chunk, 'LEASED', 'RUNNING')
+  const able = workersThere(state, job).filter(
+    worker => worker.offer !== undefined && mayRun(job, chunk, worker, Infinity)
+  )
+  return new Set([...running, ...able].map(hostOf)).size <= Math.max(1, COALITION * hostsThere(state, job))
+}

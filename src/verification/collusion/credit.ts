@@ -1,0 +1,207 @@
+import { peerAccount } from '../../billing/ledger/accounts.ts'
+import { BASE_CREDIT, creditLimit } from '../../billing/ledger/payment-channel.ts'
+import { chunkPrice } from '../../market/pricing.ts'
+import { BAD_SHARE, MOST_REPLICAS } from '../rules/worker-reputation.ts'
+import { attemptsIn, hostOf, openAttempts, undelivered } from '../../coordinator/attempt.ts'
+import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
+import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { awardedWorkers, mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
+import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
+import {
+  canRunReference,
+  COALITION,
+  independentAmong,
+  isAdaptive,
+  isProven,
+  isTrusted
+} from '../../coordinator/scheduling/trust.ts'
+
+// A worker does only so much without pay, and is paid only for results that were checked. With long chunks all could
+// use up their credit before any result is checked. The job would stop, or be left to those who cheat together.
+
+/** True where nothing but the runs of other workers can check a result. */
+export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean {
+  return isAdaptive(job) && !canRunReference(state, job)
+}
+
+/** How many undecided chunks the credit of a usual worker lasts for; without end where none has to be spared. */
+export function runsOnCredit({ state, now }: Turn, job: Job): number {
+  if (!needsCreditForChecks(state, job)) return Infinity
+  const { needs, record } = job
+  if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
+  const all = workersThere(state, job)
+  // an estimate may be wrong, and liars are quick
+  const price = chunkPrice(needs, usualMsOf(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
+  const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
+  return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
+}
+
+/**
+ * How many chunks may be under way, so that the workers have credit left for their checks.
+ * @param each see `runsOnCredit`
+ */
+export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): number {
+  if (each === Infinity) return Infinity
+  const all = workersThere(state, job)
+  const hosts = independentAmong(all)
+  const areNew = 2 * independentAmong(all.filter(({ peer }) => isProven(state, job, peer, now))) < hosts
+  // all but the last result of a chunk wait, and half of the credit is to stay free
+  const waiting = areNew ? votesOfNewcomers(job) - 1 : 1
+  return Math.max(1, Math.floor((hosts * each) / (2 * waiting)))
+}
+
+/** A run is taken to be held back when it has had so many times as long as others took. */
+const HELD_BACK_TIMES = 8
+
+/**
+ * True for a host that may begin a chunk beyond `mostUndecidedOf`, to show how long one takes. Else those that hold the
+ * first runs back would stop the job: no check is late before enough hosts have shown that.
+ * @param beyond how many such chunks there are
+ */
+export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
+  const { durations, hostMs, active } = job
+  if (durations.count === 0 || hostMs.has(hostOf(worker)) || worker.inFlight.ofJob(job.record.id) > 0) return false
+  const all = workersThere(state, job)
+  if (beyond > COALITION * independentAmong(all) + 1 || usualMsOf(job, all) !== undefined) return false
+  const runs = chunksAt(job, active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
+  return runs.some(({ leasedAt }) => now - leasedAt > HELD_BACK_TIMES * durations.value)
+}
+
+/**
+ * Runs that each host may still have, once some wait for their pay; undefined before. Those that cheat together give
+ * any credit, and would be left to be drawn again and again: so none has more than a usual worker.
+ * @param each see `runsOnCredit`
+ */
+export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map<string, number> | undefined {
+  const unpaid = new Set(each === Infinity ? [] : outOfCredit(state, job).map(hostOf))
+  if (unpaid.size === 0) return undefined
+  const open = chunksAt(job, job.active).flatMap(openAttempts)
+  const runs = new Map(workersThere(state, job).map(worker => [hostOf(worker), 0]))
+  // of one more than so many hosts, one is honest
+  const liars = Math.floor(COALITION * runs.size)
+  for (const host of open.map(hostOf)) runs.set(host, (runs.get(host) ?? 0) + 1)
+  // owners may lend less than is usual
+  const ofUnpaid = [...unpaid].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
+  const most = Math.min(each, ofUnpaid[liars] ?? each)
+  return new Map([...runs].map(([host, count]) => [host, most - count]))
+}
+
+/** What a worker with the usual settings lets this coordinator owe, units. It grows once the first has been paid. */
+function creditAt({ ledger }: CoordinatorState, worker: string): bigint {
+  const paid = ledger.account(peerAccount(worker)).creditsPosted
+  return paid < BASE_CREDIT ? BASE_CREDIT : creditLimit(BASE_CREDIT, paid, 0n)
+}
+
+/** How many newcomers have to agree on a result. */
+function votesOfNewcomers({ policy: { epsilon } }: Job): number {
+  return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
+}
+
+/** Workers that do not bid until they are paid. They are there all the same. */
+export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...job.explanations].flatMap(([peer, [why]]) =>
+    why?.code === 'CREDIT_LIMIT' && hasPayToCome(state, peer) ? (state.workers.get(peer) ?? []) : []
+  )
+}
+
+/** Any stranger can say that it waits for its pay. Where none is to come, a job would wait for good. */
+export function hasPayToCome(state: CoordinatorState, peer: string): boolean {
+  return state.workers.get(peer)?.undecidedAt !== undefined || hasUndecided(state, peer)
+}
+
+/** What is decided does not count: a worker gets that when it asks. */
+function hasUndecided({ ledger, unpaid }: CoordinatorState, peer: string): boolean {
+  return ledger.account(peerAccount(peer)).creditsPending > (unpaid.get(peer) ?? 0n)
+}
+
+/** Time for a worker to be paid, and to bid in the next round. */
+const BIDS_AGAIN_MS = 10_000
+
+/** At each tick. */
+export function noteUndecided({ state, now }: Turn): void {
+  for (const worker of state.workers.values()) {
+    if (hasUndecided(state, worker.peer)) worker.undecidedAt = now
+    else if (Math.abs(now - (worker.undecidedAt ?? now)) > BIDS_AGAIN_MS) delete worker.undecidedAt
+  }
+}
+
+/** Workers whose results of these chunks are not decided. They may bid no more until these are paid. */
+export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterable<number>): readonly WorkerView[] {
+  const results = chunksAt(job, chunks).flatMap(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED'))
+  return results.flatMap(({ worker }) => state.workers.get(worker) ?? [])
+}
+
+/** Connected workers that wait for their pay, and have no award. */
+export function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
+}
+
+/** Workers that take part, or will once they are paid. */
+export function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...new Set([...participants(state, job), ...heldBack(state, job)])]
+}
+
+/** How many hosts these are. A coalition is a share of them, and may be all that bid. */
+export function hostsThere(state: CoordinatorState, job: Job): number {
+  return independentAmong(workersThere(state, job))
+}
+
+/**
+ * Tells whether a chunk can get another run now. It cannot while no more than half of the hosts bid or have it: those
+ * that cheat together never wait for their pay, and would be drawn.
+ * @param runsLeft see `runsLeftOf`: a host without any is not drawn either, even if it bids
+ */
+export function fairDrawsOf(
+  state: CoordinatorState,
+  job: Job,
+  runsLeft?: ReadonlyMap<string, number>
+): (chunk: Chunk) => boolean {
+  const waiting = new Set(isAdaptive(job) ? heldBack(state, job) : [])
+  const isSpent = (worker: WorkerView): boolean => (runsLeft?.get(hostOf(worker)) ?? 1) <= 0
+  if (runsLeft !== undefined) for (const worker of participants(state, job).filter(isSpent)) waiting.add(worker)
+  if (waiting.size === 0) return () => true
+  const bidding = new Set(participants(state, job).flatMap(worker => (waiting.has(worker) ? [] : hostOf(worker))))
+  const half = new Set([...bidding, ...[...waiting].map(hostOf)]).size / 2
+  if (bidding.size > half) return () => true
+  return chunk => {
+    const voters = openAttempts(chunk).map(hostOf)
+    if (voters.length === 0) return canRunReference(state, job)
+    return new Set([...bidding, ...voters]).size > half
+  }
+}
+
+/** Leases of a chunk that come to nothing before it counts as handed around. */
+const MOST_IN_VAIN = 4
+
+/** Once is enough for files that did not come: the next worker has more time for them. */
+export function wasHandedAround(chunk: Chunk): boolean {
+  return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN || undelivered(chunk).length > 0
+}
+
+/**
+ * Tells whether a chunk is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
+ * could give it back in turns for good, while those who lend a run are never asked.
+ */
+export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk) => boolean {
+  // each idle worker asks about each chunk that waits, and an answer takes a look at all workers
+  const known = new Map<Chunk, boolean>()
+  return chunk => {
+    if (!wasHandedAround(chunk)) return false
+    const isSo = known.get(chunk) ?? areLendersLeftOut(state, job, chunk)
+    known.set(chunk, isSo)
+    return isSo
+  }
+}
+
+function areLendersLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
+  if (!heldBack(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
+  return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * hostsThere(state, job)
+}
+
+/** True when no chunk can have its next run before workers are paid. */
+export function waitsForCredit(state: CoordinatorState, job: Job): boolean {
+  const isFairDraw = fairDrawsOf(state, job)
+  return job.wanting.size > 0 && !chunksAt(job, job.wanting).some(isFairDraw)
+}

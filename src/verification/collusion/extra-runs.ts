@@ -1,0 +1,94 @@
+import { attemptsIn, openAttempts } from '../../coordinator/attempt.ts'
+import { affordsTooFew, canAfford } from '../../billing/coordinator/agreements.ts'
+import { releaseUnused } from '../../billing/coordinator/settlement.ts'
+import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
+import type { WorkerView } from '../../coordinator/state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { chunkNumericClass } from '../../coordinator/scheduling/comparability.ts'
+import { needsCreditForChecks, outOfCredit, workersThere } from './credit.ts'
+import { attemptsWanted, awardedWorkers, mayRun, obstacles } from '../../coordinator/scheduling/eligibility.ts'
+import { lease } from '../../coordinator/scheduling/leases.ts'
+import { hostsAreMissing } from './missing-hosts.ts'
+import { mayCheck } from './checkers.ts'
+import { patienceFor } from './turn-facts.ts'
+import { canRunReference, drawByHost, isAdaptive } from '../../coordinator/scheduling/trust.ts'
+
+// Workers that wait for their pay could wait for each other's checks for good. So each lends one extra run, and a
+// coordinator uses these for one chunk at a time: all can be drawn for that chunk, and its pay frees them for the next.
+
+interface Waiting {
+  readonly job: Job
+  readonly chunk: Chunk
+}
+
+/**
+ * At each tick: has a chunk checked that no worker can take within its credit.
+ * @param jobs those that run or are stalled
+ */
+export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
+  const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
+  if (waiting.length === 0) return
+  const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
+  const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}
+  if (job === undefined || chunk === undefined || !isStuck(turn, job, chunk)) return
+  const worker = drawn(turn, job, chunk)
+  if (worker === undefined || obstacles(turn.state, job, worker, turn.now).length > 0) return
+  const award = job.awards.get(worker.peer) ?? job.extraAwards.get(worker.peer)
+  if (award === undefined || award.validUntil < turn.now || !canAfford(turn, job, award)) return
+  job.extraAwards.delete(worker.peer)
+  lease(turn, job, chunk, award, worker, { isExtra: true })
+}
+
+/** Also without one that lends a run: those who bid are held to the usual credit once anybody says that it waits. */
+function mayNeedThem({ state }: Turn, job: Job): boolean {
+  return job.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
+}
+
+function hasMoney(turn: Turn, job: Job): boolean {
+  const awards = [...job.extraAwards.values(), ...job.awards.values()]
+  const isEnough = (): boolean =>
+    awards.some(award => canAfford(turn, job, award)) && !(isAdaptive(job) && affordsTooFew(turn, job))
+  return isEnough() || (releaseUnused(turn, job) && isEnough())
+}
+
+/** The chunk that has the extra runs. One for which no worker is left must not keep them from others. */
+function withExtraRuns({ state }: Turn, jobs: readonly Job[]): Waiting | undefined {
+  for (const job of jobs)
+    for (const chunk of chunksAt(job, job.active)) {
+      if (chunk.state !== 'ACTIVE' || !openAttempts(chunk).some(({ isExtra }) => isExtra)) continue
+      if (attemptsWanted(chunk) === 0 || workersThere(state, job).some(worker => mayRun(job, chunk, worker, Infinity)))
+        return { job, chunk }
+    }
+  return undefined
+}
+
+function oldestStuck(turn: Turn, jobs: readonly Job[]): Waiting | undefined {
+  for (const job of jobs) {
+    const begun = chunksAt(job, job.wanting).filter(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED').length > 0)
+    const chunk = begun.sort((a, b) => a.index - b.index).find(chunk => isStuck(turn, job, chunk))
+    if (chunk !== undefined) return { job, chunk }
+  }
+  return undefined
+}
+
+/** True for a chunk that needs another run, and gets none before workers are paid, not even here. */
+function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
+  if (attemptsWanted(chunk) === 0) return false
+  if (isAdaptive(job) && canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
+  const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, turn.now)
+  const bidding = awardedWorkers(turn.state, job).filter(mayTake)
+  if (bidding.length === 0) return outOfCredit(turn.state, job).some(mayTake)
+  return !bidding.some(worker => mayCheck(turn, job, chunk, worker))
+}
+
+/** The lot is among all, and holds for a while: one whose extra run is not paid yet must not leave it to liars. */
+function drawn(turn: Turn, job: Job, chunk: Chunk): WorkerView | undefined {
+  const { state, now } = turn
+  const able = workersThere(state, job).filter(worker => mayRun(job, chunk, worker, now))
+  const before = job.secondWorkers.get(chunk.index)
+  const waitedFor = able.find(({ peer }) => peer === before?.peer && now - before.at < patienceFor(turn, job))
+  if (waitedFor !== undefined) return waitedFor
+  const worker = drawByHost(able, state.chance)
+  if (worker !== undefined) job.secondWorkers.set(chunk.index, { peer: worker.peer, at: now, ofProven: false })
+  return worker
+}

@@ -1,0 +1,150 @@
+import { type Attempt, hostOf, openAttempts } from '../../coordinator/attempt.ts'
+import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
+import type { WorkerView } from '../../coordinator/state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import {
+  fairDrawsOf,
+  handedAroundOf,
+  hostsThere,
+  mostUndecidedOf,
+  needsCreditForChecks,
+  runsLeftOf,
+  runsOnCredit,
+  workersThere
+} from './credit.ts'
+import { awardedWorkers, participants } from '../../coordinator/scheduling/eligibility.ts'
+import { usualCheckMs } from './left-out.ts'
+import { COALITION, independentAmong, isAdaptive, isProven, passesFor } from '../../coordinator/scheduling/trust.ts'
+import { isFreeWithin } from '../../coordinator/scheduling/work-left.ts'
+
+/** What a turn finds out once of a job. */
+interface Facts {
+  /** undecided chunks that strangers of each host began */
+  readonly begun: Map<string, number>
+  /** verified results of the newcomers of each host for apps of this class */
+  readonly passes: ReadonlyMap<string, number>
+  /** see `mostUndecidedOf` */
+  readonly mostUndecided: number
+  /** see `runsLeftOf` */
+  readonly runsLeft: Map<string, number> | undefined
+  /** see `fairDrawsOf` */
+  readonly isFairDraw: (chunk: Chunk) => boolean
+  /** see `handedAroundOf` */
+  readonly isHandedAround: (chunk: Chunk) => boolean
+  /** see `patienceFor` */
+  readonly patienceMs: number
+  /** see `areEnoughFree` */
+  readonly areEnoughFree: boolean
+  /** see `provenOfClass`; by numeric class */
+  readonly checkers: Map<string | undefined, readonly WorkerView[]>
+  /** see `affordsTooFew`; unset until it is asked for */
+  affordsTooFew?: boolean
+  /** see `strangersHaveTheirShare`; unset until it is asked for */
+  isHalfProven?: boolean
+  /** see `beginners`; unset until it is asked for */
+  classes?: ReadonlySet<string>
+  /** see `waitingForNewcomer`; unset until it is asked for */
+  begunAndWaiting?: readonly number[]
+}
+const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
+
+export function factsOf(turn: Turn, job: Job): Facts {
+  const ofJobs = factsOfTurns.get(turn) ?? new Map<Job, Facts>()
+  factsOfTurns.set(turn, ofJobs)
+  const facts = ofJobs.get(job) ?? newFacts(turn, job)
+  ofJobs.set(job, facts)
+  return facts
+}
+
+function newFacts(turn: Turn, job: Job): Facts {
+  const isFree = areEnoughFree(turn, job)
+  const each = runsOnCredit(turn, job)
+  const runsLeft = runsLeftOf(turn.state, job, each)
+  return {
+    begun: begunByHost(job),
+    passes: passesByHost(turn, job),
+    mostUndecided: mostUndecidedOf(turn, job, each),
+    runsLeft,
+    isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
+    isHandedAround: handedAroundOf(turn.state, job),
+    patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
+    areEnoughFree: isFree,
+    checkers: new Map()
+  }
+}
+
+/** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
+export function hasRunsLeft(turn: Turn, job: Job, worker: WorkerView): boolean {
+  return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(hostOf(worker)) ?? 1) > 0
+}
+
+/** A worker gets a lease in this turn. */
+export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
+  const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
+  left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
+}
+
+export function isNewcomer({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
+  return isAdaptive(job) && !isProven(state, job, peer, now)
+}
+
+export function newcomerOf(chunk: Chunk): Attempt | undefined {
+  return openAttempts(chunk).find(({ ofNewcomer, isCheck }) => ofNewcomer === true && isCheck !== true)
+}
+
+function passesByHost(turn: Turn, job: Job): ReadonlyMap<string, number> {
+  const hosts = new Map<string, number>()
+  for (const worker of awardedWorkers(turn.state, job).filter(awarded => isNewcomer(turn, job, awarded)))
+    hosts.set(hostOf(worker), (hosts.get(hostOf(worker)) ?? 0) + passesFor(turn.state, job, worker.peer, turn.now))
+  return hosts
+}
+
+function begunByHost(job: Job): Map<string, number> {
+  const hosts = new Map<string, number>()
+  for (const chunk of chunksAt(job, job.active)) {
+    const first = newcomerOf(chunk)
+    if (first === undefined) continue
+    const host = hostOf(first)
+    hosts.set(host, (hosts.get(host) ?? 0) + 1)
+  }
+  return hosts
+}
+
+/** A worker that runs chunks of other jobs alone, for longer than this, is not waited for: they may take hours. */
+const ELSEWHERE_MS = 10_000
+
+export function worksElsewhere({ state, now }: Turn, { record }: Job, worker: WorkerView): boolean {
+  return worker.inFlight.ofJob(record.id) === 0 && !isFreeWithin(state, worker, ELSEWHERE_MS, now)
+}
+
+/** False where so many hosts work elsewhere that the others may all be of a coalition, which keeps itself free. */
+function areEnoughFree(turn: Turn, job: Job): boolean {
+  const workers = participants(turn.state, job)
+  const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
+  return independentAmong(free) > COALITION * hostsThere(turn.state, job)
+}
+
+/** The worker drawn has so many chunk times before another is drawn. */
+export const CHUNK_TIMES = 2
+const LEAST_MS = 200
+/** The same until more hosts have shown how long a chunk takes than may cheat together: lies are made at once. */
+const UNKNOWN_MS = 3_600_000
+
+/** How long a chunk waits for the worker that was drawn for it, milliseconds. */
+export function patienceFor(turn: Turn, job: Job): number {
+  return factsOf(turn, job).patienceMs
+}
+
+export function longestPatienceOf({ record }: Job): number {
+  return Math.min(UNKNOWN_MS, record.spec.config.taskTimeout * 1000)
+}
+
+function patienceOf({ state }: Turn, job: Job): number {
+  const { wanting } = job
+  const all = workersThere(state, job)
+  const hosts = Math.max(1, independentAmong(all))
+  const usualMs = usualCheckMs(state, job, all)
+  if (usualMs === undefined) return longestPatienceOf(job)
+  // others wait for the same worker
+  return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
+}

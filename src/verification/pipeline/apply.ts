@@ -1,0 +1,370 @@
+import { reason, type Reason } from '../../model/reasons.ts'
+import { attemptIsLive, jobEnded } from '../../model/states.ts'
+import { hostName, wasCaughtIn, withPass, withSuccess } from '../rules/worker-reputation.ts'
+import {
+  agreedFiles,
+  attemptsIn,
+  become,
+  isOfHost,
+  isReferenceRun,
+  type RevealedAttempt,
+  undelivered
+} from '../../coordinator/attempt.ts'
+import type { ResultsChecked, ResultsStored } from '../../coordinator/events.ts'
+import { owePay, oweWorker, setPay } from '../../billing/coordinator/settlement.ts'
+import {
+  endAttempt,
+  endUnneeded,
+  requeue,
+  retryLater,
+  runHereInstead,
+  setChunkState,
+  tellAccepted
+} from '../../coordinator/scheduling/attempts.ts'
+import { comparesBytes } from '../../coordinator/scheduling/comparability.ts'
+import { UNVERIFIABLE } from '../../coordinator/scheduling/eligibility.ts'
+import { earnLeases, LEASES_FOR_RESULT } from '../../coordinator/scheduling/leases-in-vain.ts'
+import { accuserIn, isAdaptive, reputationOf } from '../../coordinator/scheduling/trust.ts'
+import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
+import { RESULTS } from '../../coordinator/tables.ts'
+import { earnLogRoom } from '../../coordinator/task-logs.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
+import { askForFiles, noteFilesHere } from './awaited-files.ts'
+import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
+import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
+import { markNondeterministic } from './nondeterminism.ts'
+import { askForReveal, askForReveals } from './reveal-requests.ts'
+import { revokeResult } from './second-looks.ts'
+import { chargeHost, doubtWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
+
+type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
+
+const REPEATED = reason('SUPERSEDED', 'it repeated a reference run, whose result stands')
+
+/** Decides on a chunk whose results have changed, and carries the decision out. */
+export function reviewChunk(turn: Turn, job: Job, chunk: Chunk): void {
+  let goesOn = true
+  while (goesOn) goesOn = applyPlan(turn, job, chunk, decideChunk(turn.state, job, chunk, turn.now))
+}
+
+/** @returns whether the chunk is to be decided on once more at once */
+function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
+  if (plan.kind === 'wait' && plan.for === 'results') return false
+  if (plan.kind === 'check-results') {
+    if (!job.resultChecksDue.has(chunk.index)) job.resultChecksDue.set(chunk.index, turn.now)
+    return false
+  }
+  // the result checker has said all there is to say for now
+  job.resultChecksDue.delete(chunk.index)
+  switch (plan.kind) {
+    case 'wait':
+      return false
+    case 'note-equal':
+      for (const [{ result }, value] of plan.results) {
+        if (value === undefined) delete result.sameAs
+        else result.sameAs = value
+      }
+      return true
+    case 'ask-for-reveals':
+      askForReveals(turn, job, chunk)
+      return false
+    case 'wait-for-batch':
+      noteBatchMoved(job, plan.attempt, false)
+      return false
+    case 'recall':
+      for (const attempt of plan.attempts) endUnneeded(turn, { job, chunk, attempt })
+      return true
+    case 'run-again':
+      chunk.quorum++
+      requeue(turn, job, chunk)
+      return false
+    case 'run-reference':
+      chunk.audit = 'trusted'
+      requeue(turn, job, chunk)
+      return false
+    case 'end-repeat':
+      if (plan.differs) markNondeterministic(turn, job, chunk)
+      endAttempt(turn, { job, chunk, attempt: plan.repeat }, 'RECALLED', plan.differs ? UNVERIFIABLE : REPEATED)
+      return true
+    case 'strike':
+      for (const attempt of plan.attempts) {
+        const text = `the app's checker finds its result ${attempt.result.value.slice(0, 12)} wrong`
+        rejectAndStrike(turn, { job, chunk, attempt }, 'WRONG_RESULT', text)
+        chargeHost(turn, { job, chunk, attempt }, 'no')
+      }
+      return true
+    case 'accept':
+      acceptValue(turn, job, chunk, plan)
+      return false
+    case 'accept-late':
+      acceptLateResults(turn, job, chunk, plan)
+      return false
+    case 'dispute':
+      chunk.disputed = true
+      noteDispute(turn, job, chunk, 'results differ')
+      return true
+    case 'reopen':
+      reopen(turn, job, chunk)
+      return true
+    case 'fail':
+      giveUpChunk(turn, job, chunk, plan.code, plan.text)
+      return false
+  }
+}
+
+/** The chunk has its value. Its files are fetched before any worker is owed anything. */
+function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>): void {
+  noteComparison(turn, job, plan)
+  for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
+  chunk.value = plan.value
+  chunk.risk = plan.risk
+  setChunkState(job, chunk, 'VERIFIED')
+  for (const attempt of attemptsIn(chunk, 'REVEALED')) verify({ job, chunk, attempt }, chunk.audit !== undefined)
+  job.wanting.delete(chunk.index)
+  turn.saveChunk(job, chunk)
+  fetchResult(turn, job, chunk)
+}
+
+function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreements }: PlanOf<'accept'>): void {
+  const hasWarned = workersOftenDiffer(record)
+  record.checks.comparisons += comparisons
+  record.checks.disagreements += disagreements
+  if (disagreements === 0 || hasWarned || !workersOftenDiffer(record)) return
+  turn.warn('workers often differ from each other and from the reference run', {
+    job: record.id,
+    app: record.spec.app.manifest.name
+  })
+}
+
+function verify(found: Found<RevealedAttempt>, isAudited: boolean): void {
+  become<RevealedAttempt>(found.attempt, idOf(found), { state: 'VERIFIED' })
+  noteBatchMoved(found.job, found.attempt, isAudited)
+}
+
+/** Brings the files of the agreed value here, unless they are here already. */
+export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
+  const winners = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
+  const files = agreedFiles(winners) ?? []
+  if (files.length === 0 || winners.some(({ worker }) => worker === turn.state.self)) finalizeChunk(turn, job, chunk)
+  else askForFiles(turn, job, chunk, winners)
+}
+
+/** The files of a value are here, or could not be had from these workers. */
+export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): void {
+  const { chunk: index, value, stored, unavailableAt } = event
+  const chunk = job.chunks[index]
+  if (chunk === undefined || jobEnded(job.record.state)) return
+  if (stored) noteFilesHere(turn, chunk, value)
+  else if (chunk.state === 'ACTIVE' && hasResultChecker(job)) {
+    dropUnchecked(turn, job, chunk, { values: [value], unavailableAt })
+    reviewChunk(turn, job, chunk)
+    return
+  }
+  if (chunk.state !== 'VERIFIED' || chunk.storedAt !== undefined) return
+  // a worker that is caught can still send the files of its revoked result
+  if (chunk.value !== value) return
+  if (stored) {
+    finalizeChunk(turn, job, chunk)
+    return
+  }
+  setChunkState(job, chunk, 'PENDING')
+  delete chunk.value
+  for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
+    const found = { job, chunk, attempt }
+    const why = reason('RESULT_UNAVAILABLE', 'its result files could not be fetched')
+    if (unavailableAt.includes(attempt.worker)) retryLater(turn, found, 'EXPIRED', why)
+    // it was not asked this time, and as a verified one it would never be compared again
+    else become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
+  }
+  requeue(turn, job, chunk)
+  // a result shown meanwhile may be enough by itself: nothing else would look at it again
+  reviewChunk(turn, job, chunk)
+}
+
+/** Results whose files cannot be had cannot be checked. Their workers are not to blame. */
+export function dropUnchecked(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  { values, unavailableAt }: Pick<ResultsChecked, 'values' | 'unavailableAt'>
+): void {
+  for (const attempt of attemptsIn(chunk, 'REVEALED')) {
+    if (!values.includes(attempt.result.value) || !unavailableAt.includes(attempt.worker)) continue
+    const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
+    retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
+    doubtWorker(turn, { job, chunk, attempt })
+    // it may be the only host that is left for the check, and has any number of keys
+    const isAgain = undelivered(chunk).filter(other => isOfHost(other, attempt.network)).length > 1
+    if (isAgain && isAdaptive(job) && chunk.state === 'ACTIVE') runHereInstead(turn, job, chunk)
+  }
+  requeue(turn, job, chunk)
+}
+
+/**
+ * The chunk is done. Workers that gave its value are told so and are owed their price. Those that are bound to a result
+ * may still show it, all others are recalled. Results that were shown while the files were on their way come first.
+ */
+function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
+  const { record } = job
+  applyPlan(turn, job, chunk, decideLateResults(turn.state, job, chunk, turn.now))
+  if (chunk.state !== 'VERIFIED') return
+  for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) endUnneeded(turn, { job, chunk, attempt })
+  const winners = attemptsIn(chunk, 'VERIFIED')
+  const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
+  turn.write(RESULTS.put([record.id, chunk.index], files))
+  if (hasResultChecker(job))
+    turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
+  setPay(turn, job, chunk)
+  for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })
+  record.verified++
+  record.risk += chunk.risk ?? 0
+  job.active.delete(chunk.index)
+  job.recentDone.push(turn.now)
+  if (job.recentDone.length > 50) job.recentDone.shift()
+  turn.saveChunk(job, chunk)
+  awaitLateResults(turn, job, chunk)
+  owePay(turn, job, chunk)
+}
+
+/** A worker gave the accepted value: that counts for its reputation, and it is told. */
+function creditWorker(turn: Turn, found: Found): void {
+  const { job, chunk, attempt } = found
+  if (attempt.worker === turn.state.self) return
+  const reputation = reputationOf(turn.state, attempt.worker)
+  const isPass = wasChecked(job, chunk)
+  turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
+  const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
+  // a member chooses how little work a chunk is, and could have a liar proven again in a moment after each catch
+  const counts = isPass && job.record.user === turn.state.config.user
+  if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
+    turn.saveReputation(withPass(host, job.appClass, turn.now))
+  earnLeases(job, attempt.worker, LEASES_FOR_RESULT)
+  earnLogRoom(found)
+  tellAccepted(turn, found)
+}
+
+/** False where the submitter took the first result for right: else any lie would earn trust for the jobs of others. */
+function wasChecked(job: Job, chunk: Chunk): boolean {
+  return isAdaptive(job) || checksEachResult(job) || attemptsIn(chunk, 'VERIFIED', 'SETTLED').length > 1
+}
+
+function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: PlanOf<'accept-late'>): void {
+  const isFinal = chunk.storedAt !== undefined
+  for (const { attempt, fault } of wrong) rejectWrongResult(turn, { job, chunk, attempt }, chunk.value ?? '', fault)
+  for (const attempt of attemptsIn(chunk, 'REVEALED')) {
+    const found = { job, chunk, attempt }
+    verify(found, false)
+    turn.saveChunk(job, chunk)
+    if (!isFinal) continue
+    setPay(turn, job, chunk)
+    creditWorker(turn, found)
+    oweWorker(turn.state, job, attempt)
+  }
+  if (risk !== undefined) {
+    if (isFinal) job.record.risk += risk - (chunk.risk ?? 0)
+    chunk.risk = risk
+  }
+  if (isFinal) endLateResults(job, chunk)
+}
+
+/** The chunk's value is in dispute again, and no worker is owed anything for it. */
+function reopen(turn: Turn, job: Job, chunk: Chunk): void {
+  revokeResult(turn, job, chunk)
+  for (const attempt of attemptsIn(chunk, 'VERIFIED'))
+    become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
+  chunk.disputed = true
+  requeue(turn, job, chunk)
+  noteDispute(turn, job, chunk, 'a late result differs from the decided one')
+}
+
+function noteDispute(turn: Turn, job: Job, chunk: Chunk, text: string): void {
+  job.record.disputes++
+  turn.warn(text, { job: job.record.id, chunk: chunk.index })
+  turn.saveChunk(job, chunk)
+}
+
+/** Moves the batches of a job on, and counts the results of those that passed their audits. */
+export function auditBatches(turn: Turn, job: Job): void {
+  closeBatches(turn, job)
+  for (const members of passedBatches(turn, job)) {
+    for (const { chunk, attempt } of members)
+      applyPlan(turn, job, chunk, decideAuditedResult(turn.state, job, chunk, attempt, turn.now))
+  }
+}
+
+/** Results that were not credible enough may be by now: their workers have proven themselves elsewhere. */
+export function reviewWaitingChunks(turn: Turn, job: Job): void {
+  if (!isAdaptive(job)) return
+  for (const chunk of chunksAt(job, job.active)) {
+    const isLive = chunk.attempts.some(attempt => attemptIsLive(attempt.state))
+    if (chunk.state === 'ACTIVE' && !isLive && attemptsIn(chunk, 'REVEALED').length > 0) reviewChunk(turn, job, chunk)
+  }
+}
+
+// A result may be committed to, and not shown, when its chunk is decided by others. It may still come for a while: it
+// is paid when it matches, and checks the others. The chunk does not wait for it, but its pay does, and so the job's
+// end.
+
+/** Time for late results, from the decision on. */
+const LATE_MS = 2000
+
+/** Asks for the committed results of a chunk that has just been finalized. */
+function awaitLateResults(turn: Turn, job: Job, chunk: Chunk): void {
+  for (const attempt of attemptsIn(chunk, 'COMMITTED')) {
+    const found = { job, chunk, attempt }
+    if (!comparesBytes(job)) {
+      endUnneeded(turn, found)
+      continue
+    }
+    leaveOpenBatch(found)
+    if (attempt.reveal.askedAt === undefined) askForReveal(turn, found)
+    job.late.add(chunk.index)
+  }
+  if (!job.late.has(chunk.index)) forgetFiles(chunk)
+}
+
+/** Gives up late results whose time is over. */
+export function dropOverdueResults(turn: Turn, job: Job): void {
+  const why = reason('RESULT_UNAVAILABLE', 'it was not here soon after its chunk was decided by other results')
+  for (const chunk of chunksAt(job, job.late))
+    if (turn.now >= dueBy(turn.state, chunk)) dropResultsOf(turn, job, chunk, why)
+}
+
+/** Results that were late when the coordinator went away have the time their workers need to come back. */
+function dueBy({ heardSince }: CoordinatorState, { storedAt = 0 }: Chunk): number {
+  return storedAt < heardSince ? heardSince + RETURN_MS : storedAt + LATE_MS
+}
+
+/** The job ends: results that have not come by now do not count. */
+export function dropLateResults(turn: Turn, job: Job, why: Reason): void {
+  for (const chunk of chunksAt(job, job.late)) dropResultsOf(turn, job, chunk, why)
+}
+
+function dropResultsOf(turn: Turn, job: Job, chunk: Chunk, why: Reason): void {
+  job.late.delete(chunk.index)
+  for (const attempt of attemptsIn(chunk, 'COMMITTED')) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+  forgetFiles(chunk)
+}
+
+/** The last late result of a chunk was compared. */
+function endLateResults(job: Job, chunk: Chunk): void {
+  if (attemptsIn(chunk, 'COMMITTED').length > 0) return
+  job.late.delete(chunk.index)
+  forgetFiles(chunk)
+}
+
+/**
+ * The result is stored and no late one can contradict it. Its files are listed with the chunk, and need not be with
+ * each of its attempts. One list stays until the result is paid, unless it was made here or by trusted workers alone:
+ * when supporters are struck, the chunk is decided again with the others. The files of other values are kept: only they
+ * name what was fetched of a result that counts as another.
+ */
+function forgetFiles(chunk: Chunk): void {
+  const supporters = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
+  const isMadeHere = supporters.some(isReferenceRun)
+  const isFinal = isMadeHere || supporters.every(({ trusted }) => trusted)
+  const kept = isFinal ? undefined : supporters.find(({ result }) => result.files !== undefined)
+  for (const attempt of supporters) if (attempt !== kept) delete attempt.result.files
+}

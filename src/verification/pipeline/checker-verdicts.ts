@@ -1,0 +1,108 @@
+import { resultCheckerOf, type Verdict } from '../../model/block.ts'
+import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../coordinator/attempt.ts'
+import type { Chunk, Job } from '../../coordinator/job-state.ts'
+
+// An app may bring a script of its own, its result checker. A checker says of one result whether it is right, a
+// comparator of two whether they are equal. What it said is kept with the chunk: nothing is asked twice.
+
+export function hasResultChecker({ record }: Job): boolean {
+  return resultCheckerOf(record.spec.app.manifest) !== undefined
+}
+
+/** True for apps whose checker says of one result alone whether it is right. */
+export function checksEachResult({ record }: Job): boolean {
+  return record.spec.app.manifest.determinism === 'self-checked'
+}
+
+/**
+ * Values of the results to show the result checker next: two to a comparator, one to a checker. Undefined when there is
+ * nothing left to ask. Each result is compared with the same one, a trusted one if there is any. So there are no more
+ * comparisons than results, and no chain of small differences makes a wrong result count. When the script gave no
+ * answer about a stranger's result, it is tried on the trusted one: if it fails there too, the script is at fault.
+ */
+export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
+  const questions = questionsOf(job, chunk)
+  const open = questions.find(values => verdictOn(chunk, values) === undefined)
+  if (open !== undefined || !questions.some(values => verdictOn(chunk, values) === 'failed')) return open
+  const probe = probeOf(job, chunk)
+  return probe === undefined || verdictOn(chunk, probe) !== undefined ? undefined : probe
+}
+
+/** True when the script gives no answer, or a wrong one, even about a trusted result. */
+export function resultCheckerIsBroken(job: Job, chunk: Chunk): boolean {
+  const probe = hasResultChecker(job) ? probeOf(job, chunk) : undefined
+  const verdict = probe === undefined ? undefined : verdictOn(chunk, probe)
+  return verdict !== undefined && verdict !== 'yes'
+}
+
+/** The value this result counts as by the verdicts there are, when that is not its own. */
+export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): string | undefined {
+  const reference = referenceOf(job, chunk)
+  const isEqual =
+    reference !== undefined &&
+    needsCheck(job, attempt, reference) &&
+    verdictOn(chunk, questionOn(job, attempt, reference)) === 'yes'
+  return isEqual ? reference.result.value : undefined
+}
+
+/** What the checker said of one result, or the comparator of it and the accepted one. */
+export function verdictAbout(
+  job: Job,
+  chunk: Chunk,
+  { result }: RevealedAttempt,
+  accepted: string
+): Verdict | undefined {
+  return verdictOn(chunk, checksEachResult(job) ? [result.value] : [accepted, result.value])
+}
+
+export function verdictKey(values: readonly string[]): string {
+  return [...values].sort().join(' ')
+}
+
+function verdictOn(chunk: Chunk, values: readonly string[]): Verdict | undefined {
+  return chunk.verdicts?.[verdictKey(values)]
+}
+
+function questionsOf(job: Job, chunk: Chunk): readonly (readonly string[])[] {
+  if (!hasResultChecker(job)) return []
+  const all = revealedAttempts(chunk)
+  const reference = checksEachResult(job) ? all.find(({ trusted }) => trusted) : referenceOf(job, chunk)
+  const others = all.filter(attempt => needsCheck(job, attempt, reference))
+  if (checksEachResult(job)) return others.map(({ result }) => [result.value])
+  return reference === undefined ? [] : others.map(attempt => questionOn(job, attempt, reference))
+}
+
+/** A trusted worker is believed, but not against a reference run: else its right result would count as a wrong one. */
+function needsCheck(job: Job, { trusted, result }: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
+  return result.value !== reference?.result.value && (!trusted || (reference !== undefined && outranks(job, reference)))
+}
+
+/** True for a reference run of an app with a comparator: it decides also where a trusted worker has a result. */
+function outranks(job: Job, attempt: RevealedAttempt): boolean {
+  return isReferenceRun(attempt) && !checksEachResult(job)
+}
+
+function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
+  return checksEachResult(job) ? [result.value] : [reference.result.value, result.value]
+}
+
+/**
+ * The result others are compared with. It must be the one that decides, as only a verdict against that blames a worker:
+ * a trusted one, else for a comparator the first, for a checker the first it found right.
+ */
+function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
+  const all = revealedAttempts(chunk)
+  return (
+    all.find(attempt => outranks(job, attempt)) ??
+    all.find(({ trusted }) => trusted) ??
+    (checksEachResult(job) ? all.find(({ result }) => verdictOn(chunk, [result.value]) === 'yes') : all[0])
+  )
+}
+
+/** Shows whether the script works at all: the trusted result, by itself or compared with itself. */
+function probeOf(job: Job, chunk: Chunk): readonly string[] | undefined {
+  const reference = referenceOf(job, chunk)
+  if (reference?.trusted !== true) return undefined
+  const { value } = reference.result
+  return checksEachResult(job) ? [value] : [value, value]
+}

@@ -1,0 +1,430 @@
+import { CHECKER_EXIT, resultCheckerOf } from '../../model/block.ts'
+import type { ReasonCode } from '../../model/reasons.ts'
+import { attemptIsLive } from '../../model/states.ts'
+import {
+  decideByMajority,
+  decideByQuorum,
+  type Decision,
+  mostCredible,
+  riskOfBatch,
+  riskOfOne,
+  riskOfVotes,
+  type Vote
+} from '../rules/credibility.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  holdersOf,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../../coordinator/attempt.ts'
+import {
+  chunkNumericClass,
+  comparesBytes,
+  isVerifiable,
+  provedNondeterministic
+} from '../../coordinator/scheduling/comparability.ts'
+import { attemptsWanted } from '../../coordinator/scheduling/eligibility.ts'
+import {
+  canRunReference,
+  fixedReplicas,
+  isAdaptive,
+  mayRunReference,
+  passesFor,
+  weighedVote
+} from '../../coordinator/scheduling/trust.ts'
+import { type Chunk, isStored, type Job, type JobRecord } from '../../coordinator/job-state.ts'
+import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
+import {
+  checksEachResult,
+  equalValue,
+  hasResultChecker,
+  nextResultCheck,
+  resultCheckerIsBroken,
+  verdictAbout
+} from './checker-verdicts.ts'
+import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
+import { failuresHere } from '../collusion/unable-hosts.ts'
+import {
+  areEnough,
+  isBeyondLuck,
+  lacksChecks,
+  MOST_DIFFERING,
+  mostRunsOf,
+  NEWCOMERS,
+  othersMayCome,
+  outvotes,
+  weighVotes
+} from '../collusion/votes.ts'
+
+/** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
+export type Plan =
+  /** for results that are about to come, or for a run that is under way or will be started */
+  | { readonly kind: 'wait'; readonly for: 'results' | 'run' }
+  /** the app's result checker has to say something first */
+  | { readonly kind: 'check-results' }
+  /** the result checker found results equal, or no longer: each counts as the value beside it */
+  | { readonly kind: 'note-equal'; readonly results: readonly (readonly [RevealedAttempt, string | undefined])[] }
+  | { readonly kind: 'ask-for-reveals' }
+  /** the audit of the batch this result is in decides */
+  | { readonly kind: 'wait-for-batch'; readonly attempt: Attempt }
+  /** these runs were overtaken, or cannot be compared: they cannot check the results that are there */
+  | { readonly kind: 'recall'; readonly attempts: readonly Attempt[] }
+  /** one more worker runs the chunk */
+  | { readonly kind: 'run-again' }
+  /** the coordinator runs the chunk itself */
+  | { readonly kind: 'run-reference' }
+  /** its second run of the chunk is done; if that differs from the first, the app is non-deterministic */
+  | { readonly kind: 'end-repeat'; readonly repeat: Attempt; readonly differs: boolean }
+  /** the app's checker found these results wrong */
+  | { readonly kind: 'strike'; readonly attempts: readonly RevealedAttempt[] }
+  /** the value counts for the chunk; of the results that were compared, some may be wrong */
+  | {
+      readonly kind: 'accept'
+      readonly value: string
+      readonly risk: number
+      readonly wrong: readonly WrongResult[]
+      readonly comparisons: 0 | 1
+      readonly disagreements: 0 | 1
+    }
+  /** results that were shown after the chunk had its value */
+  | { readonly kind: 'accept-late'; readonly risk: number | undefined; readonly wrong: readonly WrongResult[] }
+  /** results differ: a reference run decides where there can be one, else more votes */
+  | { readonly kind: 'dispute' }
+  /** a late result contradicts the chunk's value, which rests on the word of workers alone */
+  | { readonly kind: 'reopen' }
+  | { readonly kind: 'fail'; readonly code: ReasonCode; readonly text: string }
+
+interface WrongResult {
+  readonly attempt: RevealedAttempt
+  readonly fault: Blame
+}
+
+/** Who is to blame for a result that differs from the accepted one. */
+export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'unclear' | 'none'
+
+/** Compares the results of a chunk that were shown. */
+export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
+  if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
+  if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
+  const first = hasResultChecker(job) ? followResultChecker(state, job, chunk) : undefined
+  if (first !== undefined) return first
+  const decision = compareResults(state, job, chunk, now)
+  if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
+  if (decision.kind === 'dispute') return chunk.disputed ? { kind: 'wait', for: 'run' } : { kind: 'dispute' }
+  if (isAdaptive(job)) return seekCredibility(state, job, chunk, decision.missing)
+  if (!chunk.disputed || !needsAnotherRun(chunk, decision.missing)) return { kind: 'ask-for-reveals' }
+  if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
+  const shown = attemptsIn(chunk, 'REVEALED').length
+  return shown < MOST_DIFFERING
+    ? { kind: 'run-again' }
+    : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
+}
+
+/**
+ * True while a worker that was asked for its result is about to show it, where that counts only before the decision.
+ */
+function revealIsDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return (
+    awaitsReveals(state, job, chunk) &&
+    attemptsIn(chunk, 'COMMITTED').some(
+      ({ reveal, worker }) => reveal.askedAt !== undefined && state.workers.get(worker)?.connected === true
+    )
+  )
+}
+
+/**
+ * True where all results that were asked for are compared, and paid, together: after a reference run, and where a
+ * result checker decides, which is not called again for a late result.
+ */
+export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const isChecked = hasResultChecker(job) && !believesUnchecked(state, job)
+  return attemptsIn(chunk, 'REVEALED').some(({ worker }) => worker === state.self) || isChecked
+}
+
+/**
+ * True where the submitter believes every worker, and the app's comparator cannot run here. A stranger could show its
+ * result beside that of a copy, and the chunk would wait for good to have the two compared.
+ */
+function believesUnchecked(state: CoordinatorState, job: Job): boolean {
+  return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
+}
+
+/** What the app's own script has to say, or has said, before results are compared. */
+function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
+  if (nextResultCheck(job, chunk) !== undefined) {
+    if (!believesUnchecked(state, job)) return { kind: 'check-results' }
+    const shown = revealedAttempts(chunk)
+    const kept = shown.find(({ trusted }) => trusted) ?? shown.at(-1)
+    return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
+  }
+  if (resultCheckerIsBroken(job, chunk)) {
+    const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
+    return {
+      kind: 'fail',
+      code: 'RESULT_CHECKER_FAILED',
+      text:
+        `the app's ${script} gives no answer, or a wrong one, even about the result of a reference run: ` +
+        `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+    }
+  }
+  const equal = revealedAttempts(chunk)
+    .map(attempt => [attempt, equalValue(job, chunk, attempt)] as const)
+    .filter(([{ result }, value]) => result.sameAs !== value)
+  if (equal.length > 0) return { kind: 'note-equal', results: equal }
+  if (!checksEachResult(job)) return undefined
+  const wrong = attemptsIn(chunk, 'REVEALED').filter(
+    attempt => !attempt.trusted && verdictAbout(job, chunk, attempt, '') === 'no'
+  )
+  return wrong.length > 0 ? { kind: 'strike', attempts: wrong } : undefined
+}
+
+function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  if (checksEachResult(job)) return goByChecker(job, chunk)
+  // the reference run decides, also over the result of a peer that it trusts
+  const reference = referenceResult(state, chunk)
+  if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
+  return isAdaptive(job) ? goByCredibility(state, job, chunk, now) : goByQuorum(state, job, chunk, now)
+}
+
+/** One result that the app's checker finds right is enough. */
+function goByChecker(job: Job, chunk: Chunk): Decision {
+  const voters = revealedAttempts(chunk)
+  const right =
+    voters.find(attempt => attempt.trusted) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
+  if (right !== undefined) return { kind: 'agreed', value: countedValue(right) }
+  return voters.length > 0 ? { kind: 'dispute', values: voters.length } : { kind: 'wait', missing: 1 }
+}
+
+/** A value counts once the workers that gave it are credible together. Results that differ are a dispute first. */
+function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  const voters = revealedAttempts(chunk)
+  const votes = votesOf(voters)
+  const values = new Set(votes.map(({ value }) => value)).size
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  if (votes.some(vote => vote.trusted)) {
+    if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
+    // a trusted peer that was taken over must not have others struck
+    const isOpen = values > 1 && isVerifiable(job) && hasReference
+    return isOpen ? { kind: 'dispute', values } : decideByQuorum(votes, 1)
+  }
+  if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
+  const best = mostCredible(weighVotes(state, job, voters, now))
+  if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
+  return areEnough(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
+    ? { kind: 'agreed', value: best.value }
+    : { kind: 'wait', missing: 1 }
+}
+
+/** True while the result of a trusted peer is to be compared with the reference run. */
+export function isAuditedHere(chunk: Chunk): boolean {
+  return (
+    chunk.audit === 'trusted' &&
+    attemptsIn(chunk, 'REVEALED').some(({ trusted, commitment }) => trusted && commitment?.auditBy !== undefined)
+  )
+}
+
+/**
+ * Votes settle a dispute only where no reference run can. Two that agree may be a coalition, so that more have to,
+ * where there are any that could. Never do fewer count than the submitter asked for: liars show their results first,
+ * and need no credit, so that others are missing just when the first of them has made it a dispute.
+ */
+function goByQuorum(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  const votes = votesOf(revealedAttempts(chunk))
+  const hasTrusted = votes.some(vote => vote.trusted)
+  if (votes.length === 0) return { kind: 'wait', missing: chunk.quorum }
+  // others said that the app fails on it: one result that came all the same does not count by itself
+  if (chunk.audit === 'trusted' && !hasTrusted) return { kind: 'wait', missing: 0 }
+  if (!chunk.disputed || hasReference || hasTrusted) return decideByQuorum(votes, chunk.quorum)
+  return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? NEWCOMERS : 1, fixedReplicas(job))
+}
+
+function votesOf(attempts: readonly Attempt[]): Vote[] {
+  return attempts.map(attempt => ({ value: countedValue(attempt), trusted: attempt.trusted }))
+}
+
+/** The results are not credible enough: one more run is needed, unless one is under way. */
+function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missing: number): Plan {
+  const revealed = attemptsIn(chunk, 'REVEALED')
+  const [only] = revealed
+  // its batch may have passed while another result of the chunk waited for the result checker
+  const isInBatch = revealed.length === 1 && only !== undefined && job.batches.has(only.commitment?.batch?.id ?? '')
+  if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
+  const isOvertaken = (run: Attempt): boolean =>
+    run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
+  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && isOvertaken(run))
+  if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
+    return { kind: 'recall', attempts: overtaken }
+  if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
+  if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
+  const isWide = chunk.quorum >= mostRunsOf(state, job, chunk)
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  // else each look at a chunk that waits for its turn here would count as a run, and after many no check is missed
+  if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
+  const isWorthTrying = mayRunReference(state, job) && failuresHere(state, chunk) === 0
+  if (hasReference && (isWide || isWorthTrying)) return { kind: 'run-reference' }
+  if (!isWide) return { kind: 'run-again' }
+  return {
+    kind: 'fail',
+    code: 'NO_AGREEMENT',
+    text:
+      `${chunk.quorum} workers ran it, and no result is credible enough: ` +
+      'ask for less with --confidence, or trust a worker'
+  }
+}
+
+/** True when another result is needed, and none is on its way. */
+function needsAnotherRun(chunk: Chunk, missing: number): boolean {
+  return missing > 0 && !chunk.attempts.some(attempt => attemptIsLive(attempt.state))
+}
+
+/** A result of a batch that passed its audits counts, unless the chunk is decided or has others that differ. */
+export function decideAuditedResult(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  attempt: Attempt,
+  now: number
+): Plan {
+  const value = countedValue(attempt)
+  // `decideChunk` may not have seen the others yet, or not that the one has gone which this counts as
+  const areAlike = revealedAttempts(chunk).every(other => countedValue(other) === value)
+  const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
+  return isOpen && areAlike && holdersOf(chunk, value).length > 0
+    ? acceptValue(state, job, chunk, value, now)
+    : { kind: 'wait', for: 'results' }
+}
+
+/**
+ * A value is agreed, others may be wrong. When the reference run gave something that none of several differing workers
+ * gave, the app's results may depend on the machine.
+ */
+function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
+  const compared = attemptsIn(chunk, 'REVEALED')
+  const reference = referenceResult(state, chunk)
+  const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
+  if (reference !== undefined && repeat?.state === 'REVEALED')
+    return { kind: 'end-repeat', repeat, differs: contradictsReference(job, chunk, repeat, reference) }
+  if (repeat?.state === 'RUNNING' || isRepeatDue(state, job, chunk)) return { kind: 'wait', for: 'run' }
+  const byWorkers = new Set(compared.filter(({ worker }) => worker !== state.self).map(countedValue))
+  const comparisons = compared.length < 2 ? 0 : 1
+  const disagreements = comparisons === 1 && byWorkers.size >= 2 && !byWorkers.has(value) ? 1 : 0
+  const { checks } = job.record
+  const isAppsFault =
+    disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
+  const differing = compared.filter(attempt => countedValue(attempt) !== value)
+  // with one more key a trusted peer could have the app blamed, and all its lies that are not drawn would count
+  const canTell = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
+  const suspects = canTell ? differing.filter(({ trusted, own }) => trusted && !own) : []
+  const wrong = differing.map(attempt => ({
+    attempt,
+    fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
+  }))
+  const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
+  return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
+}
+
+function faultOf(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  attempt: RevealedAttempt,
+  accepted: string,
+  isAppsFault: boolean,
+  now: number
+): Blame {
+  if (provedNondeterministic(job)) return 'nondeterminism'
+  if (hasResultChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
+  if (job.record.spec.app.manifest.determinism === 'none') return 'none'
+  if (isAppsFault) return 'app'
+  if (attempt.own === true) return 'own-machine'
+  return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
+}
+
+/** A worker is struck only if the other value is so credible, however little is enough for the job. */
+const ENOUGH_TO_STRIKE = 0.989999
+
+/** True when a value is right beyond doubt among all results of the chunk. One stranger's word is not enough. */
+function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+  const voters = revealedAttempts(chunk)
+  if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
+  if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
+  // such a job does not wait for missing hosts, and after a break the liars are back first
+  if (!isAdaptive(job)) return now >= state.heardSince + RETURN_MS
+  const best = mostCredible(weighVotes(state, job, voters, now))
+  return best?.value === value && best.credibility >= ENOUGH_TO_STRIKE
+}
+
+function without(attempts: readonly RevealedAttempt[], wrong: readonly WrongResult[]): readonly RevealedAttempt[] {
+  return attempts.filter(attempt => !wrong.some(other => other.attempt === attempt))
+}
+
+/** Compares results that were shown after the chunk had its value with that value. */
+export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
+  const { value = '', risk } = chunk
+  const late = attemptsIn(chunk, 'REVEALED')
+  const differing = late.filter(attempt => countedValue(attempt) !== value)
+  const canReopen =
+    comparesBytes(job) &&
+    differing.some(({ worker }) => worker !== state.self) &&
+    (!attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self) || isRepeatDue(state, job, chunk))
+  if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
+  const wrong = differing.map(attempt => ({
+    attempt,
+    // where right results may differ, a late one cannot be checked any more
+    fault:
+      attempt.worker === state.self || !comparesBytes(job)
+        ? ('none' as const)
+        : faultOf(state, job, chunk, attempt, value, workersOftenDiffer(job.record), now)
+  }))
+  const votes = without(revealedAttempts(chunk), wrong)
+  const isSurer = risk !== undefined && late.length > wrong.length && votes.length > 1
+  return { kind: 'accept-late', risk: isSurer ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk, wrong }
+}
+
+/** Being first decides nothing: a liar is quick, and would keep its lie and have the honest worker doubted. */
+function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
+  if (canRunReference(state, job, chunkNumericClass(chunk))) return true
+  if (attemptsIn(chunk, 'VERIFIED').some(({ trusted }) => trusted)) return false
+  if (against.some(({ trusted }) => trusted)) return true
+  return isAdaptive(job) && !isCertain(state, job, chunk, chunk.value ?? '', now)
+}
+
+/**
+ * The chance that an agreed value is wrong after all, millionths.
+ * @param votes results of the chunk that still count
+ */
+export function riskOf(
+  state: CoordinatorState,
+  job: Job,
+  votes: readonly RevealedAttempt[],
+  value: string,
+  now: number
+): number {
+  const winners = votes.filter(attempt => countedValue(attempt) === value)
+  if (checksEachResult(job) || winners.some(attempt => attempt.trusted)) return 0
+  if (votes.length > 1)
+    return riskOfVotes(
+      votes.map(attempt => weighedVote(state, job, attempt, now)),
+      value
+    )
+  const [only] = winners
+  const draw = job.batches.get(only?.commitment?.batch?.id ?? '')?.draw
+  if (draw !== undefined) return riskOfBatch({ passes: draw.passes, drawn: draw.drawn.length })
+  return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
+}
+
+/** Comparisons before disagreements say anything about the app. */
+const LEAST_COMPARISONS = 20
+/** Share of comparisons that may disagree before the app is the likelier culprit. */
+const MOST_DISAGREEMENTS = 0.05
+
+/**
+ * True when workers differ so often from each other and from the reference run that results may depend on the machine.
+ * They are not struck then. Malicious workers can cause this too, so it proves nothing about the app.
+ */
+export function workersOftenDiffer({ checks }: Pick<JobRecord, 'checks'>): boolean {
+  return checks.comparisons >= LEAST_COMPARISONS && checks.disagreements > MOST_DISAGREEMENTS * checks.comparisons
+}

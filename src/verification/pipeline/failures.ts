@@ -1,0 +1,259 @@
+import { createHash } from 'node:crypto'
+import { LIMITS } from '../../model/limits.ts'
+import type { Reason, ReasonCode } from '../../model/reasons.ts'
+import { attemptIsLive } from '../../model/states.ts'
+import type { Usage } from '../../model/task.ts'
+import type { Failed } from '../../protocol/control.ts'
+import { type Backoff, backoff } from '../../util/backoff.ts'
+import { type Attempt, attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../../coordinator/attempt.ts'
+import {
+  endAttempt,
+  exclude,
+  failChunk,
+  findAttempt,
+  noteNodeFailure,
+  requeue,
+  retryLater,
+  runHereInstead
+} from '../../coordinator/scheduling/attempts.ts'
+import { chunkNumericClass } from '../../coordinator/scheduling/comparability.ts'
+import { canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
+import { canRunReference, isAdaptive, passesFor, plannedReplicas } from '../../coordinator/scheduling/trust.ts'
+import { explain } from '../../coordinator/scheduling/explanations.ts'
+import { type Chunk, chunksAt, type Found, type Job } from '../../coordinator/job-state.ts'
+import type { CoordinatorState } from '../../coordinator/state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { doubtPaidResults } from './paid-results.ts'
+import { doubtWorker, giveUpChunk, restsOnRecord } from './strikes.ts'
+import {
+  areMostUnable,
+  failedChecks,
+  failuresHere,
+  hostsBackAt,
+  isRefuted,
+  mayBeSabotage,
+  noteUnable,
+  withMissed
+} from '../collusion/unable-hosts.ts'
+import { othersMayCome, wasBreak } from '../collusion/votes.ts'
+
+interface Failure {
+  readonly failureClass: string
+  readonly reason: Reason
+  readonly exitCode: number
+  readonly stderrTail: string
+  readonly usage?: Usage
+}
+
+/** How long a chunk waits after a failure. */
+const RETRY: Backoff = { firstMs: 250, mostMs: 30_000 }
+
+export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick<Failed, 'attempt'>): void {
+  const found = findAttempt(turn.state, worker, failure.attempt)
+  if (found !== undefined && attemptIsLive(found.attempt.state)) onFailed(turn, found, failure)
+}
+
+/**
+ * A task ended without a result. Failures of the app count against the chunk, those of the node against the worker,
+ * those of the transport against neither.
+ */
+export function onFailed(turn: Turn, found: Found, failure: Failure): void {
+  const { job, chunk, attempt } = found
+  if (failure.usage !== undefined) attempt.usage = failure.usage
+  blame(turn, found, failure)
+  if (failure.failureClass === 'transport') retryLater(turn, found, 'FAILED', failure.reason)
+  else endAttempt(turn, found, 'FAILED', failure.reason)
+  const failures = attemptsIn(chunk, 'FAILED').length
+  chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
+  // else those that are back first after a break would wear the chunk out with input that they say did not come
+  if (!attempt.trusted && 2 * failures >= maxAttempts(job, chunk))
+    chunk.retryAtMs = Math.max(chunk.retryAtMs, hostsBackAt(turn.state, job))
+  const tail = failure.stderrTail.trim().split('\n').slice(-5).join('\n').slice(-LIMITS.reasonChars)
+  // the reason often ends with the last line already
+  const detail = failure.reason.text.includes(tail) ? failure.reason.text : `${failure.reason.text}: ${tail}`
+  const isAppsFault = failsInApp(chunk)
+  const endsNodes = failsNodes(chunk)
+  const isWornOut = failures >= maxAttempts(job, chunk)
+  const isHopeless = isAppsFault || endsNodes || isWornOut
+  const isBelieved = attempt.trusted && failure.failureClass === 'app'
+  const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
+  if ((isBelieved || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
+    chunk.failedAtTrusted = true
+  const isInDoubt = chunk.failedAtTrusted === true
+  if (isInDoubt && askOthers(turn, found)) return
+  // a trusted worker that did not get the input confirms nothing that strangers have said
+  const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isWornOut
+  if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
+    if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
+    if (runHereInstead(turn, job, chunk)) return
+    if (othersMayTell(turn, job, chunk)) return
+    if (!isWornOut && mayBeSabotage(turn, job, chunk)) {
+      // the next host waits only while its failure could not count: the owner of a broken app wants to know
+      if (failure.failureClass !== 'transport') chunk.retryAtMs = Math.max(turn.now, hostsBackAt(turn.state, job))
+      return
+    }
+  }
+  if (isHopeless && !isBelieved && !isInDoubt && awaitsAudit(turn, found))
+    return failEndlessChunk(turn, job, chunk, failure.reason.code)
+  // else results could be made up without risk wherever the app fails
+  const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
+  if (areMadeUp && chunk.state === 'ACTIVE')
+    for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
+  if (isAppsFault || isBelieved || isInDoubt) {
+    giveUpChunk(turn, job, chunk, failure.reason.code, detail)
+  } else if (endsNodes) {
+    const text = `it ended the sandbox on workers of three different operators: ${detail}`
+    giveUpChunk(turn, job, chunk, failure.reason.code, text)
+  } else if (isWornOut) {
+    const text = `${failures} attempts ended without a result; the last: ${detail}`
+    giveUpChunk(turn, job, chunk, failure.reason.code, text)
+  }
+}
+
+/**
+ * Gives up the chunks that waited for the word of one more host, where none is left: it may have refused the job since.
+ * True when there were any.
+ */
+export function failDesertedChunks(turn: Turn, job: Job): boolean {
+  const before = job.record.failed
+  for (const chunk of chunksAt(job, job.wanting)) {
+    if (chunk.state !== 'PENDING' || !(failsInApp(chunk) || failsNodes(chunk))) continue
+    if (canBeTaken(turn.state, job, chunk) || mayBeSabotage(turn, job, chunk)) continue
+    const last = attemptsIn(chunk, 'FAILED').findLast(({ retryAtMs }) => retryAtMs === undefined)
+    if (last !== undefined) failChunk(turn, job, chunk, last.reason.code, last.reason.text)
+  }
+  return job.record.failed > before
+}
+
+function failsInApp({ appFailures }: Chunk): boolean {
+  return appFailures.length >= 2
+}
+
+function failsNodes({ nodeFailures }: Chunk): boolean {
+  return nodeFailures.length >= 3
+}
+
+/** True while checks of a proven host have not got through. Were the chunk to fail, its other lies would count. */
+function awaitsAudit(turn: Turn, found: Found): boolean {
+  const { job, chunk, attempt } = found
+  const { state } = turn
+  if (attempt.worker === state.self || failedChecks(withMissed(chunk)) === failedChecks(chunk)) return false
+  return hasProvenResult(turn, found) && !isRefuted(state, job, chunk) && !areMostUnable(state, job, chunk)
+}
+
+/**
+ * A job that fails while such audits are open catches no host, but its retry decides their results again. So it is with
+ * audits in dispute, which accomplices can draw out until the job's time is over.
+ */
+export function doubtUnaudited(turn: Turn, job: Job): void {
+  const inDoubt = (chunk: Chunk): readonly Attempt[] => {
+    const shown = attemptsIn(chunk, 'REVEALED')
+    if (isRefuted(turn.state, job, withMissed(chunk))) return shown
+    return resultsDiffer(chunk) ? shown.filter(({ commitment }) => commitment?.batch !== undefined) : []
+  }
+  const results = chunksAt(job, job.active)
+    .flatMap(inDoubt)
+    .filter(shown => restsOnRecord(turn, job, shown))
+  for (const host of new Set(results.map(hostOf))) doubtPaidResults(turn, job, host)
+}
+
+/** Attempts of one chunk, blameless ones included, before it is given up. */
+const MOST_ATTEMPTS = 100
+
+/** Gives a chunk up that has had too many attempts. A result that none of them could confirm counts as made up. */
+export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
+  // among hundreds of hosts a dispute needs more results than that, see `mostRunsOf`
+  const votes = resultsDiffer(chunk) ? revealedAttempts(chunk).length : 0
+  if (chunk.attempts.length - votes < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
+  if (chunk.state === 'ACTIVE' && isRefuted(turn.state, job, withMissed(chunk)))
+    for (const attempt of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt })
+  giveUpChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
+}
+
+/** False where a trusted machine alone has failed, and may be too slow, too small or unfit for the app. */
+function failsAnywhere({ state, now }: Turn, { job, chunk, attempt }: Found, { reason: { code } }: Failure): boolean {
+  if (failedChecks(chunk) > 0) return true
+  return code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED' && passesFor(state, job, attempt.worker, now) > 0
+}
+
+function hasProvenResult(turn: Turn, { job, chunk }: Found): boolean {
+  return chunk.state === 'ACTIVE' && attemptsIn(chunk, 'REVEALED').some(shown => restsOnRecord(turn, job, shown))
+}
+
+/**
+ * Has more hosts run a chunk before one is caught for its result: an app may fail now and then, at trusted machines
+ * too. False where enough have failed, or nobody is left to ask.
+ */
+function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
+  const { state } = turn
+  const here = failuresHere(state, chunk)
+  if (here === 0 && runHereInstead(turn, job, chunk)) return true
+  // a dispute would only come here again
+  if (here > (chunk.disputed ? 0 : 1)) return false
+  // a run here begins before any worker is back; should no others come, a second one decides
+  const areAway = attempt.worker === state.self && wasBreak(state, chunk, turn.now)
+  if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(turn, job, chunk))) return false
+  if (attempt.worker === state.self) chunk.audit = 'any'
+  chunk.quorum = Math.max(chunk.quorum, attemptsIn(chunk, 'REVEALED').length + 1)
+  requeue(turn, job, chunk)
+  return true
+}
+
+/** One has a result: a few that say it fails must not end the chunk while others can tell who is right. */
+function othersMayTell({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
+  // accomplices could wear the chunk out beforehand, so that too few checks fail to catch a liar
+  const failed = attemptsIn(chunk, 'FAILED').filter(({ isCheck }) => isCheck === true || !isAdaptive(job))
+  if (failed.length >= maxAttempts(job, chunk) || attemptsIn(chunk, 'REVEALED').length === 0) return false
+  // awards end together, and the accomplice of a contradicted liar could fail just while they are renewed
+  const isAnyLeft = resultsDiffer(chunk) ? othersMayCome(state, job, chunk, now) : canBeTaken(state, job, chunk)
+  return isAnyLeft && !areMostUnable(state, job, chunk)
+}
+
+/**
+ * True while the coordinator runs another chunk itself, and a worker is left that could run this one. Strangers can say
+ * of every chunk that it fails, and all would wait here, where one runs at a time. Once a chunk has failed here too,
+ * workers are believed.
+ */
+function othersMayTry(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return (
+    job.record.failed === 0 &&
+    canRunReference(state, job, chunkNumericClass(chunk)) &&
+    chunksAt(job, job.active).some(({ audit }) => audit === 'trusted') &&
+    canBeTaken(state, job, chunk)
+  )
+}
+
+function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reason }: Failure): void {
+  const { worker } = attempt
+  if (reason.code === 'IMAGE_UNAVAILABLE' || reason.code === 'IMAGE_REFUSED') {
+    // it gets no more chunks of the job until it bids again
+    job.awards.delete(worker)
+    explain(turn.state, job, worker, [reason])
+  }
+  if (failureClass !== 'transport') exclude(chunk, worker)
+  if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })
+  if (failureClass === 'app' && !chunk.appFailures.includes(worker)) chunk.appFailures = [...chunk.appFailures, worker]
+  if (failureClass === 'node' && worker !== turn.state.self) {
+    // machines of one operator are often alike, and may all lack the same
+    const { operator = '' } = turn.state.workers.get(worker)?.offer ?? {}
+    const who = operator === '' ? worker : `operator:${operator}`
+    if (!chunk.nodeFailures.includes(who)) chunk.nodeFailures = [...chunk.nodeFailures, who]
+    noteNodeFailure(turn, job, worker)
+  }
+}
+
+/** In 0..1, the same for the same seed, chunk and epoch, and not to be guessed by others. */
+function jitter(job: Job, chunk: Chunk): number {
+  const text = `backoff/${job.record.seed}/${chunk.index}/${chunk.epoch}`
+  return createHash('sha256').update(text).digest().readUInt32BE() / 2 ** 32
+}
+
+/**
+ * Failures a chunk may cost before it is given up. Each further result makes up for one: among many hosts a dispute has
+ * so many lots that those of a coalition would wear the chunk out, and its liar would never be caught.
+ */
+function maxAttempts(job: Job, chunk: Chunk): number {
+  const { retries } = job.record.spec.config
+  const replicas = plannedReplicas(job)
+  return replicas + 2 + retries * replicas + Math.max(0, revealedAttempts(chunk).length - 1)
+}

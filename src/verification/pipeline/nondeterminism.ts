@@ -1,0 +1,42 @@
+import { openAttempts } from '../../coordinator/attempt.ts'
+import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
+import { endAttempt, firstQuorum, requeue } from '../../coordinator/scheduling/attempts.ts'
+import { UNVERIFIABLE } from '../../coordinator/scheduling/eligibility.ts'
+import { decidesAlone } from '../../coordinator/scheduling/trust.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+
+/** Two reference runs of `chunk` differed. The job continues like one whose app declares `determinism: none`. */
+export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
+  const { record } = job
+  record.nondeterministic = { chunk: chunk.index }
+  turn.saveJob(job)
+  turn.warn(UNVERIFIABLE.text, { job: record.id, chunk: chunk.index, app: record.spec.app.manifest.name })
+  for (const worker of job.awards.keys())
+    if (!decidesAlone(turn.state, job, worker, turn.now)) job.awards.delete(worker)
+  job.extraAwards.clear()
+  job.secondWorkers.clear()
+  // its bids would become awards
+  delete job.round
+}
+
+/**
+ * Recalls the untrusted attempts of a non-deterministic job, and cancels its audits and disputes.
+ * @returns the chunks that changed
+ */
+export function recallUnverifiable(turn: Turn, job: Job): readonly Chunk[] {
+  const changed: Chunk[] = []
+  for (const chunk of chunksAt(job, job.active)) {
+    if (chunk.state !== 'ACTIVE') continue
+    const open = openAttempts(chunk)
+    const untrusted = open.filter(({ trusted }) => !trusted)
+    // without an open attempt, `audit` queues a chunk that failed on workers for the coordinator
+    if (untrusted.length === 0 && (chunk.audit === undefined || open.length === 0)) continue
+    delete chunk.audit
+    chunk.disputed = false
+    chunk.quorum = firstQuorum(job)
+    for (const attempt of untrusted) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', UNVERIFIABLE)
+    requeue(turn, job, chunk)
+    changed.push(chunk)
+  }
+  return changed
+}

@@ -1,0 +1,237 @@
+import { awaitsIngest } from '../../model/pending-hash.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
+import { type AttemptId, attemptKey } from '../../model/task.ts'
+import { signAttestation } from '../rules/commitment.ts'
+import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../coordinator/attempt.ts'
+import type { ReferenceOutcome } from '../../coordinator/events.ts'
+import { endAttempt, findAttempt, requeue } from '../../coordinator/scheduling/attempts.ts'
+import {
+  comparesByClass,
+  isComparable,
+  coordinatorClass,
+  provedNondeterministic
+} from '../../coordinator/scheduling/comparability.ts'
+import { hostsThere, outOfCredit } from '../collusion/credit.ts'
+import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
+import { mayCheck } from '../collusion/checkers.ts'
+import { attestationOf } from '../../coordinator/scheduling/task.ts'
+import {
+  canRunReference,
+  COALITION,
+  isAdaptive,
+  mayRunReference,
+  plannedReplicas,
+  runsHere
+} from '../../coordinator/scheduling/trust.ts'
+import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { reviewChunk } from './apply.ts'
+import { hasResultChecker } from './checker-verdicts.ts'
+import { isAuditedHere } from './decide.ts'
+import { onFailed } from './failures.ts'
+import { recallUnverifiable } from './nondeterminism.ts'
+import { isRepeatDue, referenceResult } from './repeat-runs.ts'
+import { askForReveals } from './reveal-requests.ts'
+import { lacksChecks } from '../collusion/votes.ts'
+
+/** Starts the reference runs that chunks wait for, as many as run at a time. */
+export function startReferenceRuns(turn: Turn, job: Job): void {
+  if (provedNondeterministic(job)) for (const chunk of recallUnverifiable(turn, job)) reviewChunk(turn, job, chunk)
+  if (!canRunReference(turn.state, job) || !mayRunReference(turn.state, job)) return
+  const active = chunksAt(job, job.active)
+  // repeats first: until one is done, workers may get chunks that they cannot be paid for
+  const contradicted = active.find(chunk => chunk.state === 'ACTIVE' && isRepeatDue(turn.state, job, chunk))
+  if (contradicted !== undefined) return startReferenceRun(turn, job, contradicted)
+  for (const chunk of active)
+    if ((chunk.disputed || chunk.audit === 'trusted') && chunk.state === 'ACTIVE') startReferenceRun(turn, job, chunk)
+  for (const chunk of active)
+    if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
+  if (runsHere(turn.state, job)) runNextChunk(turn, job)
+  else if (isAdaptive(job)) {
+    standIn(turn, job)
+    runOverdueCheck(turn, job, active)
+  }
+}
+
+/** Runs the next chunk that no worker has had, or that failed where it was. */
+function runNextChunk(turn: Turn, job: Job): void {
+  if (!mayRunReference(turn.state, job)) return
+  for (const index of job.wanting) {
+    const chunk = job.chunks[index]
+    if (chunk === undefined || (chunk.retryAtMs ?? 0) > turn.now) continue
+    startReferenceRun(turn, job, chunk)
+    return
+  }
+  const fresh = job.chunks[job.freshFrom]
+  if (fresh === undefined || awaitsIngest(fresh.input)) return
+  job.freshFrom++
+  startReferenceRun(turn, job, fresh)
+}
+
+/** Chunks looked at, to see whether another worker can check them. */
+const LOOK_AHEAD = 16
+
+/** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
+function standIn(turn: Turn, job: Job): void {
+  if (job.round !== undefined || (job.awards.size === 0 && outOfCredit(turn.state, job).length === 0)) return
+  const workers = awardedWorkers(turn.state, job)
+  let looked = 0
+  for (const index of job.wanting) {
+    const chunk = job.chunks[index]
+    if (++looked > LOOK_AHEAD) return
+    // a worker that runs the chunk now is to be checked, not overtaken: it would not be paid
+    if (
+      chunk === undefined ||
+      // without awards the workers wait for their pay, which none gets before a result is checked
+      (workers.length === 0 ? attemptsIn(chunk, 'COMMITTED', 'REVEALED') : chunk.attempts).length === 0 ||
+      chunk.attempts.some(({ state }) => state === 'LEASED' || state === 'RUNNING') ||
+      workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
+    )
+      continue
+    startReferenceRun(turn, job, chunk)
+  }
+}
+
+/** A check is overdue after so many times as long as the results before it took, and no sooner than this. */
+const OVERDUE = { times: 8, leastMs: 30_000 } as const
+/** When a result was first seen to lack a check: one that is audited has waited for its batch before. */
+const lackedSince = new WeakMap<Attempt, number>()
+
+/**
+ * Among few hosts one stranger may be all that is left for a check, and can seem about to give it for good: its keys
+ * keep a round open, or take the chunk in turns. Among many, checks wait in line, and the lot finds others.
+ */
+function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
+  const { state, now } = turn
+  let hosts: number | undefined
+  for (const chunk of active) {
+    if (chunk.state !== 'ACTIVE' || now - (chunk.attempts[0]?.leasedAt ?? now) < OVERDUE.leastMs) continue
+    const done = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
+    if (done.length === 0 || done.length >= chunk.quorum) continue
+    hosts ??= hostsThere(state, job)
+    if (hosts === 0 || done.length <= COALITION * hosts) continue
+    // a worker that runs it has the time of a task
+    const runMs = openAttempts(chunk).length > done.length ? job.record.spec.config.taskTimeout * 1000 : 0
+    const first = done[0] as Attempt
+    const since = Math.max(lackedSince.get(first) ?? now, state.heardSince)
+    lackedSince.set(first, since)
+    const hasWaited = ({ leasedAt, commitment }: Attempt): boolean =>
+      now - since > Math.max(OVERDUE.leastMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
+    if (done.every(attempt => !attempt.trusted && hasWaited(attempt))) startReferenceRun(turn, job, chunk)
+  }
+}
+
+/**
+ * Runs a chunk on the coordinator itself, unless its result would not compare with those there are. The attempt is
+ * trusted and free, and takes an epoch like any other.
+ */
+export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
+  const { state, now } = turn
+  if (
+    !mayRunReference(state, job) ||
+    !isComparable(chunk, coordinatorClass(state, job)) ||
+    (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
+  )
+    return
+  chunk.epoch++
+  const attempt: Attempt = {
+    epoch: chunk.epoch,
+    worker: state.self,
+    trusted: true,
+    price: 0n,
+    holdId: '',
+    ...(comparesByClass(job) ? { numericClass: coordinatorClass(state, job) } : {}),
+    leasedAt: now,
+    ahead: 0,
+    state: 'RUNNING',
+    expiresAt: Number.MAX_SAFE_INTEGER
+  }
+  chunk.attempts = [...chunk.attempts, attempt]
+  const id = idOf({ job, chunk, attempt })
+  state.referenceRuns.add(attemptKey(id))
+  job.record.executions++
+  job.record.referenceRuns++
+  requeue(turn, job, chunk)
+  turn.effect({ kind: 'run-reference', attempt: id })
+}
+
+export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOutcome): void {
+  const { self, signer, referenceRuns } = turn.state
+  referenceRuns.delete(attemptKey(id))
+  const found = findAttempt(turn.state, self, id)
+  if (found === undefined) return
+  const { job, chunk, attempt } = found
+  attempt.endedAt = turn.now
+  if (outcome.usage !== undefined) attempt.usage = outcome.usage
+  if (!outcome.ok) {
+    const isTooLarge = lackedMemory(turn, job, outcome.reason)
+    if (referenceResult(turn.state, chunk) !== undefined) giveUpRepeat(turn, found, outcome.reason)
+    else if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
+    else if (isTooLarge && !hasResultChecker(job)) leaveToWorkers(turn, found, outcome.reason)
+    else if (isTooLarge && mayBeginAgain(found)) dropDispute(turn, found)
+    else onFailed(turn, found, outcome)
+    return
+  }
+  const { value, files } = outcome
+  const attestation = signAttestation(attestationOf(self, found, { value, exitCode: 0 }), signer)
+  revealAttempt(attempt, id, { value, files, attestation })
+  turn.saveChunk(job, chunk)
+  askForReveals(turn, job, chunk)
+  reviewChunk(turn, job, chunk)
+}
+
+/** A failed repeat run shows nothing, so the first run decides the chunk. */
+function giveUpRepeat(turn: Turn, found: Found, why: Reason): void {
+  endAttempt(turn, found, 'FAILED', why)
+  reviewChunk(turn, found.job, found.chunk)
+}
+
+/** True when a run lacked memory that workers have. Many apps ask for more than they use, so it is tried first. */
+function lackedMemory({ state }: Turn, job: Job, why: Reason): boolean {
+  const hadLess = job.needs.minMemoryMiB > (state.config.memoryMiB ?? Infinity)
+  return why.code === 'MEMORY_EXCEEDED' && hadLess && !runsHere(state, job)
+}
+
+/** Runs of a chunk that begins again and again: its app may differ each time. */
+const MOST_RUNS = 64
+
+/** Not where reputation decides: a proven liar would be rid of its audit. */
+function mayBeginAgain({ job, chunk }: Found): boolean {
+  const isDisputed = chunk.state === 'ACTIVE' && chunk.disputed
+  return isDisputed && !isAdaptive(job) && attemptsIn(chunk, 'RECALLED').length < MOST_RUNS
+}
+
+/** A result checker compares all results with one, so votes cannot end a dispute. The chunk has new runs instead. */
+function dropDispute(turn: Turn, { job, chunk }: Found): void {
+  const why = reason('MEMORY_EXCEEDED', 'the coordinator has too little memory to tell which result is right')
+  chunk.disputed = false
+  for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
+  requeue(turn, job, chunk)
+}
+
+/** Workers decide on the job's chunks from now on. Else each wrong result would fail one, and catch no liar. */
+function leaveToWorkers(turn: Turn, found: Found, why: Reason): void {
+  const { job } = found
+  job.isTooLargeHere = true
+  endAttempt(turn, found, 'RECALLED', why)
+  turn.warn('the app needs more memory than there is here, so workers check each other', { job: job.record.id })
+  for (const chunk of chunksAt(job, job.active)) {
+    if (chunk.state !== 'ACTIVE' || chunk.audit !== 'trusted') continue
+    chunk.audit = 'any'
+    chunk.quorum = Math.max(chunk.quorum, plannedReplicas(job))
+    requeue(turn, job, chunk)
+    reviewChunk(turn, job, chunk)
+  }
+}
+
+/** The coordinator could not run a chunk to check a trusted peer, whose result therefore stands. */
+function giveUpAudit(turn: Turn, found: Found, why: Reason): void {
+  const { job, chunk } = found
+  delete chunk.audit
+  endAttempt(turn, found, 'FAILED', why)
+  turn.warn(`a trusted worker's result could not be checked here: ${why.text}`, {
+    job: job.record.id,
+    chunk: chunk.index
+  })
+  reviewChunk(turn, job, chunk)
+}

@@ -1,0 +1,79 @@
+import { reason } from '../../model/reasons.ts'
+import { jobEnded } from '../../model/states.ts'
+import { agreedFiles, holdersOf } from '../../coordinator/attempt.ts'
+import type { ResultsChecked, ResultToCheck } from '../../coordinator/events.ts'
+import { failChunk, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
+import { mayCheckResult } from '../../coordinator/scheduling/trust.ts'
+import type { Chunk, Job } from '../../coordinator/job-state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { dropUnchecked, reviewChunk } from './apply.ts'
+import { bringFiles } from './awaited-files.ts'
+import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
+
+/** A check that could not be made is tried again after this long. */
+const TRY_AGAIN_MS = 5_000
+/** Most checks for one chunk. */
+const MOST_VERDICTS = 64
+
+/** Starts the result checks that decisions wait for, as many as run at a time, once their files are here. */
+export function startResultChecks(turn: Turn, job: Job): void {
+  const awaited = new Map<string, number>()
+  // these tell whose results cannot be read, and would wait behind all other results of that host
+  const isDisputed = ([index]: readonly [number, number]): number => Number(job.chunks[index]?.disputed === true)
+  for (const [index, notBefore] of [...job.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
+    const key = `${job.record.id}/${index}`
+    const chunk = job.chunks[index]
+    if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue
+    const values = chunk?.state === 'ACTIVE' ? nextResultCheck(job, chunk) : undefined
+    if (chunk === undefined || values === undefined) {
+      // the results to check are gone; the others may be enough
+      job.resultChecksDue.delete(index)
+      if (chunk !== undefined) reviewChunk(turn, job, chunk)
+      continue
+    }
+    const missing = values.filter(value => !bringFiles(turn, job, chunk, value, awaited))
+    if (missing.length > 0 || !mayCheckResult(turn.state, job)) continue
+    turn.state.resultChecks.add(key)
+    const results = values.map(value => resultToCheck(chunk, value))
+    turn.effect({ kind: 'check-results', jobId: job.record.id, chunk: index, results })
+  }
+}
+
+function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
+  const holders = holdersOf(chunk, value)
+  return { value, files: agreedFiles(holders) ?? [], from: holders.map(({ worker }) => worker) }
+}
+
+/** The verdict is stored with its chunk, so that nothing is checked twice, and the chunk is decided on again. */
+export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked): void {
+  const { chunk: index, values, verdict, text = '', unavailableAt } = checked
+  turn.state.resultChecks.delete(`${job.record.id}/${index}`)
+  const chunk = job.chunks[index]
+  // of a chunk that is decided or has failed little is in memory: its record in the store stays as it is
+  if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
+  delete job.resultCheckTrouble
+  const about = { job: job.record.id, chunk: index }
+  if (unavailableAt.length > 0) {
+    dropUnchecked(turn, job, chunk, checked)
+  } else if (verdict === undefined) {
+    job.resultChecksDue.set(index, turn.now + TRY_AGAIN_MS)
+    job.resultCheckTrouble = reason(
+      'SANDBOX_UNAVAILABLE',
+      `the app's result checker cannot be run on this coordinator: ` +
+        `${text}; it is tried again every ${TRY_AGAIN_MS / 1000} s`
+    )
+    turn.warn(`results could not be checked: ${text}`, about)
+    return
+  } else {
+    chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
+    turn.saveChunk(job, chunk)
+    if (verdict === 'failed') turn.warn(`the app's result checker gave no answer: ${text}`, about)
+    // strangers could have it checked for good
+    if (Object.keys(chunk.verdicts).length > MOST_VERDICTS && !runHereInstead(turn, job, chunk)) {
+      const why = `its results were checked ${MOST_VERDICTS} times, and no more than that is done for one chunk`
+      failChunk(turn, job, chunk, 'NO_AGREEMENT', why)
+      return
+    }
+  }
+  reviewChunk(turn, job, chunk)
+}

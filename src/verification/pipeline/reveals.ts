@@ -1,0 +1,164 @@
+import { withLease } from '../../market/estimate.ts'
+import { fileListProblem, resultHash } from '../../model/files.ts'
+import { comparePaths } from '../../model/paths.ts'
+import { reason } from '../../model/reasons.ts'
+import type { AttemptId } from '../../model/task.ts'
+import type { Reveal } from '../../protocol/control.ts'
+import { fromHex, hex } from '../../util/hex.ts'
+import { attestationIsValid, opensCommitment } from '../rules/commitment.ts'
+import {
+  attemptsIn,
+  type CommittedAttempt,
+  firstResults,
+  forgetChecks,
+  hostOf,
+  mayShowAtOnce,
+  revealAttempt,
+  revealedAttempts
+} from '../../coordinator/attempt.ts'
+import { findAttempt, retryLater } from '../../coordinator/scheduling/attempts.ts'
+import { calibrate } from '../../coordinator/scheduling/estimates.ts'
+import { appLimits, attestationOf } from '../../coordinator/scheduling/task.ts'
+import { chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import type { Turn } from '../../coordinator/turn.ts'
+import { reviewChunk } from './apply.ts'
+import { drawTrustedResult } from './audits.ts'
+import { awaitsReveals } from './decide.ts'
+import { askForReveal, noteCommit } from './reveal-requests.ts'
+import { rejectAndStrike } from './strikes.ts'
+
+/** A worker shows its result. If it is what it is bound to, the results of the chunk are compared. */
+export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
+  const found = findCommitted(turn, worker, reveal.attempt) ?? takeAtOnce(turn, worker, reveal.attempt)
+  if (found?.attempt.reveal.askedAt === undefined) return
+  const { job, chunk, attempt } = found
+  const files = reveal.files.map(file => ({
+    path: file.path,
+    size: file.content?.size ?? 0,
+    sha256: hex(file.content?.sha256 ?? new Uint8Array())
+  }))
+  // the hash is the same in any order, so none of the worker's choice may reach an assembler
+  files.sort((a, b) => comparePaths(a.path, b.path))
+  const value = resultHash({ exitCode: reveal.exitCode, files })
+  const problem = fileListProblem(files, appLimits(job.record.spec))
+  const fault = problem === undefined ? revealProblem(turn, found, reveal, value) : `its result ${problem}`
+  if (fault !== undefined) {
+    rejectAndStrike(turn, found, 'BAD_REVEAL', fault)
+    return
+  }
+  if (reveal.usage !== undefined) attempt.usage = reveal.usage
+  // liars can find out whether a lot has fallen on an accomplice, and would show a lie only then
+  if (revealedAttempts(chunk).length === 0) job.secondWorkers.delete(chunk.index)
+  // or have checks drawn for another result, which they take back later
+  if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) forgetChecks(chunk)
+  revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
+  drawTrustedResult(turn, found)
+  turn.saveChunk(job, chunk)
+  measure(turn, found, reveal.usage?.wallMs ?? 0)
+  reviewChunk(turn, job, chunk)
+}
+
+/** A worker whose word is enough shows its result without a commitment before. */
+function takeAtOnce(turn: Turn, worker: string, id: AttemptId | undefined): Found<CommittedAttempt> | undefined {
+  const found = findAttempt(turn.state, worker, id)
+  if (found === undefined || !mayShowAtOnce(found.attempt)) return undefined
+  const attempt = noteCommit(turn, found, '')
+  attempt.reveal = { askedAt: turn.now, lost: 0 }
+  return { ...found, attempt }
+}
+
+function findCommitted(turn: Turn, worker: string, id: AttemptId | undefined): Found<CommittedAttempt> | undefined {
+  const found = findAttempt(turn.state, worker, id)
+  return found?.attempt.state === 'COMMITTED' ? { ...found, attempt: found.attempt } : undefined
+}
+
+function revealProblem(
+  { state }: Turn,
+  found: Found<CommittedAttempt>,
+  reveal: Reveal,
+  value: string
+): string | undefined {
+  const { exitCode, resultHash: shown, nonce, attestation } = reveal
+  const { commitment, worker, trusted, showsAtOnce } = found.attempt
+  if (exitCode !== 0) return `it showed the result of a run that ended with code ${exitCode}`
+  const isNamed = value === hex(shown)
+  if (commitment.hash === '') return isNamed ? undefined : 'its files are not those of the result it named'
+  if (!isNamed || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
+    return 'what it showed is not what it had committed to'
+  // it does not sign what it shows at once, which may come after the commitment that it sent because no answer came
+  if (showsAtOnce === true && trusted) return undefined
+  return attestationIsValid(attestationOf(state.self, found, { value, exitCode }), hex(attestation), state.signer)
+    ? undefined
+    : 'it did not sign for what it was given to run and what it showed'
+}
+
+/**
+ * Learns from the time a result took. Durations are the coordinator's own, from lease to commit; the time the worker
+ * says it ran only splits off the overhead.
+ */
+function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reportedMs: number): void {
+  const { leasedAt, ahead, commitment } = attempt
+  const took = commitment.at - leasedAt
+  const ranMs = Math.min(took, reportedMs)
+  job.durations.add(ranMs, hostOf(attempt))
+  job.hostMs.set(hostOf(attempt), ranMs)
+  calibrate(turn, job, attempt, took, ranMs)
+  const worker = turn.state.workers.get(attempt.worker)
+  if (worker === undefined) return
+  const queued = ranMs * ahead
+  const overhead = Math.max(0, Math.min(took - ranMs - queued, 1000))
+  worker.overheadMs = worker.overheadMs * 0.9 + overhead * 0.1
+  const { slotFreeAt, at: committedAt } = commitment
+  if (slotFreeAt !== undefined)
+    worker.roundTripMs = withLease(worker.roundTripMs, { leasedAt, slotFreeAt, committedAt, ranMs })
+}
+
+/** The worker did its part: while the content is on its way, the reveal is not overdue. */
+export function onRevealComing(turn: Turn, worker: string, id: AttemptId): void {
+  const found = findCommitted(turn, worker, id)
+  if (found !== undefined) found.attempt.reveal.isComing = true
+}
+
+/** Times a result is shown in vain before it is given up. */
+const MOST_LOST = 3
+
+/** The content of a result did not come. It is asked for again a few times; then its files count as unavailable. */
+export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
+  const found = findCommitted(turn, worker, id)
+  if (found === undefined) return
+  const lost = found.attempt.reveal.lost + 1
+  if (lost >= MOST_LOST) {
+    const text = `the list of its result files could not be fetched ${MOST_LOST} times`
+    retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
+    return
+  }
+  // it did show the result: its time begins again
+  found.attempt.reveal = { lost }
+  askForReveal(turn, found)
+}
+
+/** A result that was asked for is asked for again after this long. */
+const ASK_AGAIN_MS = 10_000
+/** Then others run the chunk: a worker is asked again whenever it says that it is done, or comes back. */
+const MOST_REVEAL_MS = 60_000
+
+/**
+ * Asks again for results that are overdue, and gives them up in the end. That earns no strike: somebody in between can
+ * hold up the requests, and let the heartbeats through.
+ */
+export function chaseReveals(turn: Turn, job: Job): void {
+  for (const chunk of chunksAt(job, job.active)) {
+    for (const attempt of attemptsIn(chunk, 'COMMITTED')) {
+      const found = { job, chunk, attempt }
+      const { askedAt, isComing, since = askedAt } = attempt.reveal
+      if (askedAt === undefined || since === undefined || isComing === true) continue
+      if (turn.state.workers.get(attempt.worker)?.connected !== true) continue
+      if (turn.now - since >= MOST_REVEAL_MS) {
+        const text = `it did not show its result within ${MOST_REVEAL_MS / 1000} s`
+        retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
+      } else if (turn.now - askedAt >= ASK_AGAIN_MS) askForReveal(turn, found)
+    }
+    // a result that was waited for may have ended without one, or its worker been banned
+    if (chunk.disputed || awaitsReveals(turn.state, job, chunk)) reviewChunk(turn, job, chunk)
+  }
+}

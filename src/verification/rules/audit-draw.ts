@@ -1,0 +1,154 @@
+import { createHash } from 'node:crypto'
+import type { AttemptId } from '../../model/task.ts'
+import { fromHex } from '../../util/hex.ts'
+
+/** A batch is closed with this many results, */
+export const BATCH_SIZE = 64
+/** or after this time. */
+export const BATCH_MS = 30_000
+/** Share of audits that trusted workers do. */
+export const AUDITED_BY_TRUSTED = 0.2
+/** Share of trusted workers' results that get a reference run. */
+export const TRUSTED_AUDIT_RATE = 0.01
+
+/**
+ * The coordinator's part of a draw: a secret of 32 bytes for each attempt. Its
+ * hash is in the lease, so the coordinator cannot change it after the worker has
+ * committed to a result. The coordinator shows it once the batch is decided. Later
+ * attempts have their own, so that it says nothing about them.
+ */
+export function lotOf(jobSeed: string, { jobId, chunk, epoch }: AttemptId): Uint8Array<ArrayBuffer> {
+  return sha256('lot', `${jobSeed}\0${jobId}\0${chunk}\0${epoch}`)
+}
+
+export function lotHash(lot: Uint8Array): Uint8Array<ArrayBuffer> {
+  return sha256('lot-hash', lot)
+}
+
+/**
+ * The number that a result draws. Those with the lowest numbers of a batch are
+ * audited. It follows from the coordinator's lot and the worker's commitment
+ * alone. Each was fixed while the other side did not know it, so neither can
+ * influence the draw.
+ */
+export function drawnNumber(lot: Uint8Array, commitment: Uint8Array): number {
+  return number('draw', lot, commitment)
+}
+
+/** Places of the results to audit. */
+export function drawAudits(numbers: readonly number[], rate: number): ReadonlySet<number> {
+  return lowest(numbers, auditsOf(rate, numbers.length))
+}
+
+function auditsOf(rate: number, size: number): number {
+  return Math.max(1, Math.ceil(rate * size - 1e-9))
+}
+
+/** Checks which results were drawn, not how many. */
+function misdrawn(numbers: readonly number[], drawn: readonly number[]): string | undefined {
+  const due = lowest(numbers, drawn.length)
+  const other = drawn.find(place => !due.has(place))
+  return other === undefined && new Set(drawn).size === drawn.length
+    ? undefined
+    : `result ${other ?? drawn[0] ?? 0} was audited and did not draw it`
+}
+
+function lowest(numbers: readonly number[], count: number): ReadonlySet<number> {
+  const order = numbers.map((drawn, place) => ({ drawn, place })).sort((a, b) => a.drawn - b.drawn || a.place - b.place)
+  return new Set(order.slice(0, count).map(({ place }) => place))
+}
+
+/** A result in a batch. The commitment is in hex. */
+export type BatchResult = readonly [chunk: number, epoch: number, commitment: string]
+
+/** A closed batch. With the seed of its job, its draw can be repeated. */
+export interface Draw {
+  /** in the order in which they were requested */
+  readonly results: readonly BatchResult[]
+  /** places of the audited results */
+  readonly drawn: readonly number[]
+  /** verified passes that its worker had for the app then */
+  readonly passes: number
+}
+
+/** The coordinator's draw: places of the results to audit. */
+export function drawBatch(
+  jobSeed: string,
+  jobId: string,
+  results: readonly BatchResult[],
+  rate: number
+): ReadonlySet<number> {
+  return drawAudits(numbersOf(jobSeed, jobId, results), rate)
+}
+
+/** Repeats a draw with the seed of its job, and says what was wrong with it. */
+export function redrawProblem(
+  jobSeed: string,
+  jobId: string,
+  { results, drawn }: Draw,
+  rate: number
+): string | undefined {
+  const due = auditsOf(rate, results.length)
+  if (drawn.length !== due) return `${drawn.length} of ${results.length} results were drawn, ${due} should have been`
+  return misdrawn(numbersOf(jobSeed, jobId, results), drawn)
+}
+
+function numbersOf(jobSeed: string, jobId: string, results: readonly BatchResult[]): readonly number[] {
+  return results.map(([chunk, epoch, commitment]) =>
+    drawnNumber(lotOf(jobSeed, { jobId, chunk, epoch }), fromHex(commitment))
+  )
+}
+
+/** True when a trusted worker does the audit of this result. */
+export function isTrustedAudit(lot: Uint8Array, commitment: Uint8Array): boolean {
+  return number('trusted', lot, commitment) < AUDITED_BY_TRUSTED * ALL
+}
+
+/** True when this result is audited although its worker is trusted. */
+export function isAuditedThoughTrusted(lot: Uint8Array, commitment: Uint8Array): boolean {
+  return number('of-trusted', lot, commitment) < TRUSTED_AUDIT_RATE * ALL
+}
+
+/** A result of a batch, as its worker knows it. */
+export interface BatchMember {
+  readonly commitment: Uint8Array
+  /** from its lease */
+  readonly lotHash: Uint8Array
+}
+
+/**
+ * The worker's check of a draw. Says what is wrong with it.
+ * @param drawn places of the audited results, as the coordinator says
+ * @param rates allowed shares of audited results
+ */
+export function drawProblem(
+  members: readonly BatchMember[],
+  lots: readonly Uint8Array[],
+  drawn: readonly number[],
+  rates: { readonly least: number; readonly most: number }
+): string | undefined {
+  if (lots.length !== members.length) return `it shows ${lots.length} lots for ${members.length} results`
+  const forged = members.findIndex(
+    (member, place) => Buffer.compare(lotHash(lots[place] as Uint8Array), member.lotHash) !== 0
+  )
+  if (forged >= 0) return `the lot of result ${forged} is not the one its lease was given with`
+  const [least, most] = [auditsOf(rates.least, members.length), auditsOf(rates.most, members.length)]
+  if (drawn.length < least || drawn.length > most)
+    return `${drawn.length} of ${members.length} results were audited, ${least} to ${most} may be`
+  return misdrawn(
+    members.map(({ commitment }, place) => drawnNumber(lots[place] as Uint8Array, commitment)),
+    drawn
+  )
+}
+
+const ALL = 2 ** 48
+
+function number(what: string, lot: Uint8Array, commitment: Uint8Array): number {
+  return Buffer.from(sha256(what, lot, commitment)).readUIntBE(0, 6)
+}
+
+function sha256(what: string, ...parts: readonly (string | Uint8Array)[]): Uint8Array<ArrayBuffer> {
+  const hash = createHash('sha256').update(`nightshift/audit/2/${what}\0`)
+  for (const part of parts) hash.update(part)
+  return Uint8Array.from(hash.digest())
+}

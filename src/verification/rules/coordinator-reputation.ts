@@ -1,0 +1,119 @@
+import { type Reason, reason } from '../../model/reasons.ts'
+
+/** How a coordinator treated a worker. Counts of results, and of batches where draws are counted. */
+export interface Deeds {
+  /** accepted as right */
+  readonly accepted: number
+  /** covered by a receipt */
+  readonly paid: number
+  /** accepted, and not paid within a day */
+  readonly unpaid: number
+  /** recalled without a verdict after the worker had committed to them */
+  readonly late: number
+  /** rejected without evidence, or with evidence that proves nothing */
+  readonly unexplained: number
+  /** rejected with evidence: another peer signed for another result */
+  readonly contested: number
+  /** batches whose audits followed the draw */
+  readonly fairDraws: number
+  /** batches whose audits did not, and requests to show results that were not committed to */
+  readonly forged: number
+  /** batches whose draw was never shown */
+  readonly missingDraws: number
+}
+
+/** What a worker remembers of a coordinator, for itself alone. */
+export interface CoordinatorReputation extends Deeds {
+  /** time of the last change */
+  readonly at: number
+}
+
+/** Every count halves in this time, so that a coordinator that behaves better gets work done again. */
+const HALF_LIFE_MS = 7 * 24 * 3600 * 1000
+/** A coordinator with fewer faults is never rejected: they may be bad luck. */
+export const LEAST_FAULTS = 3
+/** A coordinator is unfair above this share of faults among all results that ended. */
+export const UNFAIR_SHARE = 0.2
+/** A forged draw is never a mistake: one is enough, until it has faded by half. */
+const FORGED = 0.5
+
+const NO_DEEDS: Deeds = {
+  accepted: 0,
+  paid: 0,
+  unpaid: 0,
+  late: 0,
+  unexplained: 0,
+  contested: 0,
+  fairDraws: 0,
+  forged: 0,
+  missingDraws: 0
+}
+
+export function newCoordinatorReputation(): CoordinatorReputation {
+  return { ...NO_DEEDS, at: 0 }
+}
+
+/** Reputation as it counts now. */
+export function faded(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
+  const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
+  // written out: a worker comes here eight times for each chunk, and a loop over the names took 3 % of its time
+  return {
+    accepted: reputation.accepted * fade,
+    paid: reputation.paid * fade,
+    unpaid: reputation.unpaid * fade,
+    late: reputation.late * fade,
+    unexplained: reputation.unexplained * fade,
+    contested: reputation.contested * fade,
+    fairDraws: reputation.fairDraws * fade,
+    forged: reputation.forged * fade,
+    missingDraws: reputation.missingDraws * fade,
+    at: Math.max(now, reputation.at)
+  }
+}
+
+export function withDeed(
+  reputation: CoordinatorReputation,
+  deed: keyof Deeds,
+  now: number,
+  weight = 1
+): CoordinatorReputation {
+  const before = faded(reputation, now)
+  return { ...before, [deed]: before[deed] + weight }
+}
+
+/**
+ * Weighted faults of a coordinator. A message with a draw may be lost. A result that was rejected with evidence may be
+ * wrong, or the app gives another one each time: then one user would have all workers refuse an honest coordinator.
+ * What such evidence can cost a worker is bounded by the credit that it gives.
+ */
+export function faultsOf({ unpaid, late, unexplained, missingDraws }: Deeds): number {
+  return unpaid + late + unexplained + missingDraws / 4
+}
+
+/** Why a worker takes no more work from a coordinator, with the figures; undefined while it does. */
+export function unfairness(reputation: CoordinatorReputation, now: number): Reason | undefined {
+  const deeds = faded(reputation, now)
+  if (deeds.forged >= FORGED)
+    return reason(
+      'COORDINATOR_UNFAIR',
+      `it audited results that did not draw it, or asked for others than were committed to${figures(deeds)}`
+    )
+  const faults = faultsOf(deeds)
+  if (faults < LEAST_FAULTS || faults <= UNFAIR_SHARE * (faults + Math.max(deeds.paid, deeds.accepted)))
+    return undefined
+  return reason(
+    'COORDINATOR_UNFAIR',
+    `of what was done for it too much was not paid for without a reason that can be checked${figures(deeds)}`
+  )
+}
+
+function figures(deeds: Deeds): string {
+  const round = (count: number): number => Math.round(count * 10) / 10
+  return (
+    `: accepted ${round(deeds.accepted)}, paid ${round(deeds.paid)}, ` +
+    `accepted and never paid ${round(deeds.unpaid)}, taken back late ${round(deeds.late)}, ` +
+    `refused without evidence ${round(deeds.unexplained)}, with evidence ${round(deeds.contested)}, ` +
+    `forged ${round(deeds.forged)}, draws shown ${round(deeds.fairDraws)}, ` +
+    `not shown ${round(deeds.missingDraws)}; each counts half after a week`
+  )
+}

@@ -1,0 +1,31 @@
+import { execFileSync } from 'node:child_process'
+import { chmodSync, chownSync, copyFileSync, existsSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
+import { hostTask, run, scratch } from './support/tasks.ts'
+
+/** @param programs come before those of the machine */
+async function expectClosed(programs: string): Promise<void> {
+  vi.stubEnv('PATH', `${programs}:${process.env['PATH'] ?? ''}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
+  onTestFinished(async () => await executor.close())
+  const { outcome } = await run(executor, hostTask('[ -e /proc/1/exe ] && ! [ -w /proc/1/exe ] && echo closed'))
+  expect(outcome.logs.stdout).toBe('closed\n')
+}
+
+test.runIf(existsSync('/bin/busybox'))('an app cannot write to bubblewrap where BusyBox makes the mounts', async () => {
+  const programs = scratch()
+  symlinkSync('/bin/busybox', join(programs, 'mount'))
+  await expectClosed(programs)
+})
+
+test.runIf(process.getuid?.() === 0 && process.platform === 'linux')('nor to one that its group shares', async () => {
+  const programs = scratch()
+  const file = join(programs, 'bwrap')
+  copyFileSync(execFileSync('sh', ['-c', 'command -v bwrap'], { encoding: 'utf8' }).trim(), file)
+  chownSync(file, 65534, process.getgid?.() ?? 0)
+  chmodSync(file, 0o775)
+  await expectClosed(programs)
+})

@@ -1,0 +1,145 @@
+import { statfsSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { describe, expect, it } from 'vitest'
+import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
+import { type ContainerEngine, containerdFolder, type EngineInfo } from '../../src/runtime/containers/engine.ts'
+import type { ImageContent, ReadyImage } from '../../src/runtime/containers/image-store.ts'
+import type { TaskFailure } from '../../src/runtime/failures.ts'
+import { freeBytes } from '../../src/fs/disk-reserve.ts'
+import { makeImage, tar } from '../containers/support/image.ts'
+import { getImage, scratch } from './support/tasks.ts'
+
+const MIB = 1024 * 1024
+
+it('an engine gets no image where a disk has no room for it, or for the copy that Podman makes first', async () => {
+  const dataDir = scratch()
+  const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
+  const free = await freeBytes(dataDir)
+  const load = async (info: Partial<EngineInfo>, share: number): Promise<void> => {
+    const loadImage = async (archive: Readable): Promise<Readable> =>
+      Readable.from([(await buffer(archive)).subarray(0, 0)])
+    const store = new EngineImageStore({ api: { loadImage, getImage }, info } as unknown as ContainerEngine)
+    const content = {
+      from: 'c',
+      sender: 'c',
+      config: parts.get(image.config.sha256) ?? new Uint8Array(),
+      diffIds: [''],
+      layer: ({ sha256 }: { readonly sha256: string }) => Readable.from([parts.get(sha256)]),
+      keep: () => {},
+      unpackedBytes: () => share * free
+    }
+    await store.load(image, content, new AbortController().signal)
+  }
+  await load({ name: 'docker', dataDir, containerdDir: dataDir }, 0.6)
+  await expect(load({ name: 'podman', dataDir }, 0.6)).rejects.toThrow(/disk of this machine is full/)
+  const apart = { name: 'docker', dataDir: join(dataDir, 'elsewhere'), containerdDir: dataDir } as const
+  await expect(load(apart, 1.5)).rejects.toThrow(/disk of this machine is full/)
+})
+
+it.each([
+  ['version = 2\nroot = "/big/images" # moved\n', '/big/images'],
+  ["  root='/big'\r\n[grpc]\n", '/big'],
+  ['#root = "/big"\n[plugins]\n  root = "/run/other"\n', '/var/lib/containerd'],
+  [undefined, '/var/lib/containerd']
+])('containerd with the settings %j keeps images in %s', async (settings, folder) => {
+  const file = join(scratch(), 'config.toml')
+  if (settings !== undefined) writeFileSync(file, settings)
+  expect(await containerdFolder(file)).toBe(folder)
+})
+
+describe.each([
+  ['with vfs', { name: 'docker', copiesLayers: true }, 2, 1],
+  ['a rootless Podman', { name: 'podman', rootless: true }, 1, 2],
+  ['with overlays', { name: 'docker', rootless: true }, 0, 1]
+])('an engine, %s,', (_, info, copies, kept) => {
+  const storeWith = (bytes: () => number, dataDir: string): EngineImageStore => {
+    const api = {
+      getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: bytes() }) }),
+      listImages: () => Promise.resolve([{ RepoTags: ['localhost/nightshift/image:key'], Size: bytes(), Created: 0 }])
+    }
+    return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine)
+  }
+
+  it('makes a container only where the disk has room for what it copies of the image', async () => {
+    const dataDir = scratch()
+    const free = await freeBytes(dataDir)
+    let share = 0
+    const store = storeWith(() => share * free, dataDir)
+    const imageOf = async (part: number): Promise<ReadyImage> => {
+      share = part
+      return (await store.find('key'))!
+    }
+    const create = async (image: ReadyImage): Promise<boolean> =>
+      await store
+        .whileCopied(image, new AbortController().signal, () => Promise.resolve(true))
+        .catch((error: TaskFailure) => error.failure.code !== 'DISK_FULL')
+    expect(await create(await imageOf(1.5))).toBe(copies === 0)
+    expect(await create(await imageOf(0.7))).toBe(copies < 2)
+    const small = await imageOf(0.1)
+    expect(await Promise.all(Array.from({ length: 16 }, async () => await create(small)))).not.toContain(false)
+  })
+
+  it('has an image count with the copy that stays', async () => {
+    expect(await storeWith(() => 1000, '').list()).toMatchObject([{ bytes: kept * 1000 }])
+  })
+})
+
+// Some disks have room for any number of files.
+it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than its disk can have', async () => {
+  const dataDir = scratch()
+  const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
+  const { signal } = new AbortController()
+  const load = async (share: number, copiesLayers: boolean): Promise<EngineImageStore> => {
+    let isLoaded = false
+    const api = {
+      loadImage: async (archive: Readable) => {
+        isLoaded = (await buffer(archive)).length > 0
+        return Readable.from([])
+      },
+      getImage: () => (isLoaded ? { inspect: () => Promise.resolve({ Id: 'id', Size: 1 }) } : getImage())
+    }
+    const store = new EngineImageStore({ api, info: { dataDir, copiesLayers } } as unknown as ContainerEngine)
+    const names = { count: share * statfsSync(dataDir).ffree, hasDevices: false, sbinLinks: new Map() }
+    const layer: ImageContent['layer'] = ({ sha256 }, _, watch) => {
+      watch?.onRead?.({ bytes: 1, names })
+      return Readable.from([parts.get(sha256)])
+    }
+    const config = parts.get(image.config.sha256) ?? new Uint8Array()
+    await store.load(
+      image,
+      { from: 'c', sender: 'c', config, diffIds: [''], layer, keep: () => {}, unpackedBytes: () => 1 },
+      signal
+    )
+    return store
+  }
+  await expect(load(1.2, false)).rejects.toThrow(/disk of this machine is full/)
+  await load(0.6, false)
+  await expect(load(0.6, true)).rejects.toThrow(/disk of this machine is full/)
+  const store = await load(0.1, true)
+  expect((await store.find(image.config.sha256))?.copy?.files).toBeGreaterThan(0.15 * statfsSync(dataDir).ffree)
+})
+
+it('an engine gets no more of a layer once its disk has no room, which need not be that of the node', async () => {
+  const dataDir = scratch()
+  const { image } = makeImage([Buffer.alloc(64 * MIB)], { gzip: false })
+  const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])
+  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir } } as unknown as ContainerEngine)
+  let sent = 0
+  const layer = async function* (): AsyncGenerator<Uint8Array> {
+    for (; sent < 64; sent++) yield await Promise.resolve(Buffer.alloc(MIB))
+  }
+  const content = {
+    from: 'c',
+    sender: 'c',
+    config: new Uint8Array(),
+    diffIds: [''],
+    layer,
+    keep: () => {},
+    unpackedBytes: () => Infinity
+  }
+  await expect(store.load(image, content, new AbortController().signal)).rejects.toThrow(/disk of this machine is full/)
+  expect(sent).toBeLessThan(16)
+})

@@ -1,0 +1,177 @@
+import { randomBytes } from 'node:crypto'
+import { Readable } from 'node:stream'
+import { buffer, text } from 'node:stream/consumers'
+import { setImmediate } from 'node:timers/promises'
+import { gzipSync } from 'node:zlib'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
+import type { ContainerEngine } from '../../src/runtime/containers/engine.ts'
+import { TaskImages } from '../../src/runtime/containers/task-images.ts'
+import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import { makeImage, tar } from '../containers/support/image.ts'
+import { scratch } from './support/tasks.ts'
+
+const NOT_FOUND = Object.assign(new Error('no such image'), { statusCode: 404 })
+const ID = 'f'.repeat(64)
+
+/** As Docker with the store of containerd: an image has its name before it is unpacked, and keeps it if that fails. */
+async function openEngine() {
+  const { image, imagePart } = makeImage([await tar([{ name: 'a', content: 'a' }])])
+  const key = image.config.sha256
+  const tag = `localhost/nightshift/image:${key}`
+  const loads: { archive: string; answer: (text: string) => void }[] = []
+  const engine = { hasName: false, answersAtOnce: false, loads, endedEarly: 0 }
+  const api = {
+    listImages: () => Promise.resolve([]),
+    getImage: (name: string) => ({
+      inspect: () => {
+        const isFound = engine.hasName && [tag, `sha256:${ID}`].includes(name)
+        return isFound ? Promise.resolve({ Id: `sha256:${ID}`, RepoTags: [tag] }) : Promise.reject(NOT_FOUND)
+      },
+      remove: () => Promise.resolve((engine.hasName = false))
+    }),
+    loadImage: async (stream: Readable, { abortSignal }: { abortSignal?: AbortSignal }) => {
+      const archive = (await buffer(stream)).toString('latin1')
+      abortSignal?.throwIfAborted()
+      if (!archive.includes('manifest.json')) throw new Error(`broken archive ${++engine.endedEarly}`)
+      engine.hasName = true
+      const answered = new Promise<string>(answer => void loads.push({ archive, answer }))
+      return Readable.from([engine.answersAtOnce ? '' : await answered])
+    }
+  }
+  const dir = scratch()
+  const info = { name: 'docker', dataDir: dir, architecture: 'riscv64' }
+  const store = new EngineImageStore({ api, info } as unknown as ContainerEngine)
+  const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
+  onTestFinished(() => images.close())
+  const acquire = async (from: string, signal = new AbortController().signal, begun = Promise.resolve()) =>
+    await images.acquire(image, async part => await begun.then(async () => await imagePart(part)), signal, from)
+  /** Resolves when the engine has all of it. */
+  const send = async (from: string, signal?: AbortSignal) => {
+    const count = engine.loads.length
+    const ready = acquire(from, signal)
+    return { ready, ...(await vi.waitUntil(() => engine.loads[count], { timeout: 30_000, interval: 5 })) }
+  }
+  return { engine, images, store, key, send, acquire }
+}
+
+// It unpacks such an image again for each container, where nothing looks at the room on its disk.
+describe('an image that an engine has not unpacked', () => {
+  it('is not found while it is unpacked', async () => {
+    const { store, key, send } = await openEngine()
+    const { ready, answer } = await send('a')
+    expect(await store.find(key)).toBeUndefined()
+    expect(await store.find(ID)).toBeUndefined()
+    answer('')
+    await ready
+    expect(await store.find(key)).toBeDefined()
+  })
+
+  it('goes where the engine says that it has failed at that', async () => {
+    const { engine, send } = await openEngine()
+    const { ready, answer } = await send('a')
+    answer('{"stream":"Loaded image: name\\n"}\r\n{"stream":"Error unpacking image name: no \\"such\\" file\\n"}\r\n')
+    await expect(ready).rejects.toThrow(/rejected it: .*such.* file/)
+    expect(engine.hasName).toBe(false)
+  })
+
+  it('does not come of one for another processor', async () => {
+    const { ready, archive, answer } = await (await openEngine()).send('a')
+    answer('')
+    await ready
+    expect(archive).toContain('"architecture":"riscv64"')
+  })
+})
+
+// Docker would keep the first without a name, where no quota finds it.
+describe('an engine gets no image again', () => {
+  it('from a host that has begun to send it earlier', async () => {
+    const { engine, send, acquire } = await openEngine()
+    let goOn = (): void => {}
+    const late = acquire('b', undefined, new Promise(resolve => (goOn = resolve)))
+    const { ready, answer } = await send('a')
+    answer('')
+    await ready
+    engine.answersAtOnce = true
+    goOn()
+    await late
+    expect(engine.loads).toHaveLength(1)
+  })
+
+  it('from its host after a recall', async () => {
+    const { engine, send, acquire } = await openEngine()
+    const recall = new AbortController()
+    const { ready, answer } = await send('a', recall.signal)
+    recall.abort()
+    await expect(ready).rejects.toThrow('aborted')
+    const again = acquire('a')
+    await setImmediate()
+    engine.answersAtOnce = true
+    answer('')
+    await again
+    expect(engine.loads).toHaveLength(1)
+  })
+})
+
+it('an engine hears the end of an archive that broke, as Docker keeps for a day what came before a cut', async () => {
+  const { engine, images } = await openEngine()
+  const { image, imagePart } = makeImage([await tar([{ name: 'b', content: 'b' }])])
+  const source: typeof imagePart = async part =>
+    part === image.config ? await imagePart(part) : await Promise.reject(new Error('its sender has left'))
+  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow(/has left/)
+  await vi.waitFor(() => expect(engine.endedEarly).toBe(1))
+})
+
+it('a layer that is longer at its second reading adds no files to the archive, which an engine would load', async () => {
+  const { engine, images } = await openEngine()
+  const device = { name: 'null', type: 'character-device', device: [1, 3] } as const
+  const layer = await tar([device, { name: 'a', content: randomBytes(500_000) }])
+  const { image, imagePart } = makeImage([layer])
+  const content = Buffer.concat([Buffer.alloc(layer.length), Buffer.from('manifest.json'), randomBytes(400_000)])
+  const other = gzipSync(await tar([{ name: 'a', content }]))
+  const pieces = Array.from({ length: 40 }, (_, i) => other.subarray(i * 10_000, (i + 1) * 10_000))
+  let readings = 0
+  const source: typeof imagePart = async part =>
+    part === image.config || readings++ === 0 ? await imagePart(part) : Readable.from(pieces)
+  engine.answersAtOnce = true
+  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow('could not be fetched')
+  await vi.waitUntil(() => engine.endedEarly + engine.loads.length)
+  expect(engine.loads).toHaveLength(0)
+})
+
+describe('the layers that Podman keeps below one that it cannot unpack', () => {
+  it.each([0, 1, 37, 63])('are found in a few tries, and go: %i of 64', async kept => {
+    const layers = await Promise.all(
+      Array.from({ length: 64 }, async (_, i) => await tar([{ name: `${i}`, content: '' }]))
+    )
+    const { image, imagePart } = makeImage(layers)
+    /** how many layers each has, by its name */
+    const made = new Map<string, number>()
+    let [left, loads] = [kept, 0]
+    const api = {
+      listImages: () => Promise.resolve([]),
+      getImage: (name: string) => ({
+        inspect: () => Promise.reject(NOT_FOUND),
+        remove: () => {
+          if (made.get(name) === left) left = Math.max(0, ...[...made.values()].filter(count => count < left))
+          return Promise.resolve(made.delete(name))
+        }
+      }),
+      loadImage: async (stream: Readable) => {
+        loads++
+        const [, name = '', files = ''] = /"RepoTags":\["(.*?)"\],"Layers":\[(.*?)\]/.exec(await text(stream)) ?? []
+        const count = files.split(',').length
+        if (count > left) return Readable.from(['{"error":"a layer is broken"}'])
+        made.set(name, count)
+        return Readable.from([''])
+      }
+    }
+    const dir = scratch()
+    const store = new EngineImageStore({ api, info: { name: 'podman', dataDir: dir } } as unknown as ContainerEngine)
+    const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
+    onTestFinished(() => images.close())
+    await expect(images.acquire(image, imagePart, new AbortController().signal)).rejects.toThrow(/is broken/)
+    expect([left, made.size]).toEqual([0, 0])
+    expect(loads).toBeLessThanOrEqual(8)
+  })
+})

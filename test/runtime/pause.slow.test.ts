@@ -1,0 +1,397 @@
+import { readFileSync } from 'node:fs'
+import { getPriority, tmpdir } from 'node:os'
+import { setTimeout as delay } from 'node:timers/promises'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { LogCapture } from '../../src/runtime/log-capture.ts'
+import type { ProgramEnd } from '../../src/runtime/programs/program-outcome.ts'
+import { runProgram } from '../../src/runtime/programs/program-run.ts'
+import { createPythonWasmExecutor } from '../../src/runtime/python/python-executor.ts'
+import { RunClock } from '../../src/runtime/run-watch.ts'
+import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
+import type { Executor, RunGate } from '../../src/model/task.ts'
+import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
+import { cacheDir, MIB, pythonTask, run as runTask, wasmTask } from './support/tasks.ts'
+import { SLOW } from '../support/full.ts'
+
+class Gate implements RunGate {
+  isOpen = true
+  readonly #listeners = new Set<() => void>()
+
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => {
+      this.#listeners.delete(listener)
+    }
+  }
+
+  turn(isOpen: boolean): void {
+    this.isOpen = isOpen
+    for (const listener of this.#listeners) listener()
+  }
+}
+
+describe('a task that is paused', () => {
+  let executor: Executor
+  beforeAll(async () => {
+    executor = await createPythonWasmExecutor({ cacheDir, slots: 1 })
+    await executor.selfTest(new AbortController().signal)
+  })
+  afterAll(() => executor.close())
+
+  it('stands still, runs out of no time, and goes on where it was', async () => {
+    const gate = new Gate()
+    let said = ''
+    // It counts only the time in which it runs, so a busy machine can't bring it to its end before the pause.
+    const app = `
+import time
+print("on", flush=True)
+ran, last = 0, time.monotonic()
+while ran < 0.3:
+  now = time.monotonic()
+  ran += min(now - last, 0.01)
+  last = now
+print("end")`
+    const ended = executor.run(pythonTask(app, { limits: { wallMs: 4000 } }), {
+      signal: new AbortController().signal,
+      gate,
+      onLog: (_, text) => {
+        said += text
+      },
+      collect: async () => undefined
+    })
+    await vi.waitFor(
+      () => {
+        expect(said).not.toBe('')
+      },
+      { timeout: 20_000, interval: 5 }
+    )
+    gate.turn(false)
+    await vi.waitFor(
+      () => {
+        expect(stopped()).toBeGreaterThan(0)
+      },
+      { timeout: 5000, interval: 5 }
+    )
+    const pausedAt = performance.now()
+    await vi.waitFor(
+      () => {
+        expect(performance.now() - pausedAt).toBeGreaterThan(4100)
+      },
+      { timeout: 8000 }
+    )
+    expect(said).toBe('on\n')
+    gate.turn(true)
+    const outcome = await ended
+    expect(outcome).toMatchObject({ ok: true })
+    expect(said).toContain('end')
+    expect(outcome.usage.wallMs).toBeLessThan(4000)
+  })
+
+  it('tells all processor time of its runner, as threads there can take more cores than are lent', async () => {
+    const told: number[] = []
+    const outcome = await executor.run(pythonTask('for _ in range(5 * 10**6): pass'), {
+      signal: new AbortController().signal,
+      onCpu: ms => void told.push(ms),
+      collect: async () => undefined
+    })
+    expect(told.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(outcome.usage.cpuMs / 2)
+  })
+
+  it('tells the time that the start of its interpreter took, also when it is recalled before that is ready', async () => {
+    // without one that is ready
+    await executor.setResting?.(true)
+    onTestFinished(async () => await executor.setResting?.(false))
+    const abort = new AbortController()
+    const told: number[] = []
+    const ended = executor.run(pythonTask('pass'), {
+      signal: abort.signal,
+      onCpu: ms => void told.push(ms),
+      collect: async () => undefined
+    })
+    setImmediate(() => abort.abort())
+    expect(await ended).toMatchObject({ ok: false, code: 'CANCELLED' })
+    expect(told[0]).toBeGreaterThan(0)
+  })
+
+  it('ends when it is cancelled while it is paused', async () => {
+    const gate = new Gate()
+    const abort = new AbortController()
+    let said = ''
+    const ended = executor.run(pythonTask('print("on", flush=True)\nwhile True: pass'), {
+      signal: abort.signal,
+      gate,
+      onLog: (_, text) => {
+        said += text
+      },
+      collect: async () => undefined
+    })
+    await vi.waitFor(
+      () => {
+        expect(said).toBe('on\n')
+      },
+      { timeout: 20_000, interval: 5 }
+    )
+    gate.turn(false)
+    abort.abort()
+    expect(await ended).toMatchObject({ ok: false, code: 'CANCELLED' })
+    expect(stopped()).toBe(0)
+  })
+})
+
+describe.runIf(process.platform === 'linux')('a program without a control group that is paused', () => {
+  const run = async (
+    script: string,
+    gate: Gate,
+    logs = new LogCapture(1000, () => gate.turn(false)),
+    wallMs = 10_000
+  ): Promise<ProgramEnd> =>
+    await runProgram(
+      async () => ({
+        file: '/bin/sh',
+        args: ['-c', script],
+        env: { PATH: process.env['PATH'] ?? '' },
+        inNamespaces: false
+      }),
+      {
+        limits: { wallMs, memoryMiB: 64, outputBytes: 1000, outputFiles: 1, logBytes: 1000 },
+        processes: 100,
+        areas: [{ path: tmpdir(), fullness: () => Promise.resolve(undefined) }],
+        logs,
+        signal: new AbortController().signal,
+        gate,
+        groups: undefined,
+        cores: () => 1,
+        niceness: 0
+      }
+    )
+
+  it('is ended when its processes wake each other up: the owner wants the machine for themselves', async () => {
+    // the one that wakes the other is out of reach here, as it would be by luck elsewhere
+    const script = '(while :; do kill -CONT 0; done &); echo on; while :; do :; done'
+    expect((await run(script, new Gate())).stopped).toMatchObject({ code: 'CANCELLED' })
+  })
+
+  it('waits once it prints more than is kept, as reading that takes more of the processor than it has', async () => {
+    const logs = new LogCapture(1000, undefined)
+    const pieces = vi.spyOn(logs, 'add')
+    expect((await run('cat /dev/zero', new Gate(), logs, 500)).stopped).toMatchObject({ code: 'TIMEOUT' })
+    expect(pieces.mock.calls.length).toBeLessThan(100)
+  })
+
+  it('is not ended when it stands still', async () => {
+    const gate = new Gate()
+    const ended = run('echo on; i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; (exit 3)', gate)
+    await vi.waitFor(() => expect(gate.isOpen).toBe(false))
+    await delay(500)
+    gate.turn(true)
+    expect(await ended).toMatchObject({ stopped: undefined, exitCode: 3 })
+  })
+})
+
+/** All processes that this one has started, and that they have started. */
+function started(pid = String(process.pid)): string[] {
+  try {
+    return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+      .trim()
+      .split(' ')
+      .filter(child => child !== '')
+      .flatMap(child => [child, ...started(child)])
+  } catch {
+    return []
+  }
+}
+
+function read(pid: string, file: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${file}`, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+const stopped = (): number => started().filter(pid => read(pid, 'stat').includes(') T ')).length
+const runners = (kind: string): number[] =>
+  started()
+    .filter(pid => read(pid, 'cmdline').includes(kind) && read(pid, 'cmdline').split('\0')[0]?.endsWith('node'))
+    .map(Number)
+const interpreters = (): number[] => runners('python-runner')
+
+describe('a clock that can be held', () => {
+  it('counts only what it ran', () => {
+    vi.useFakeTimers()
+    try {
+      let ended = 0
+      const clock = new RunClock(() => {
+        ended++
+      })
+      clock.restart(1000)
+      vi.advanceTimersByTime(600)
+      clock.pause()
+      vi.advanceTimersByTime(5000)
+      expect([ended, Math.round(clock.ranMs)]).toEqual([0, 600])
+      clock.resume()
+      vi.advanceTimersByTime(399)
+      expect(ended).toBe(0)
+      vi.advanceTimersByTime(2)
+      expect(ended).toBe(1)
+    } finally {
+      vi.useRealTimers()
+    }
+  })
+
+  it('ends a task that is given no time while it is held', async () => {
+    const onEnd = vi.fn<() => void>()
+    const clock = new RunClock(onEnd)
+    clock.pause()
+    clock.restart(0)
+    clock.resume()
+    await vi.waitFor(() => expect(onEnd).toHaveBeenCalledOnce())
+  })
+})
+
+describe.runIf(process.platform === 'linux')('runners of WebAssembly without a task', () => {
+  it('stand still, as V8 would go on compiling their app with all memory there is', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    try {
+      for (let task = 0; task < 2; task++) {
+        await executor.selfTest(new AbortController().signal)
+        await vi.waitFor(() => expect(stopped()).toBe(1), { timeout: 2000 })
+      }
+    } finally {
+      await executor.close()
+    }
+  })
+
+  it('end where they have taken much memory until then, as a busy node stops them late', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    onTestFinished(() => void vi.restoreAllMocks())
+    vi.spyOn(RunnerProcess.prototype, 'freeze').mockImplementation(() => {
+      vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(2048 * MIB)
+      return true
+    })
+    await executor.selfTest(new AbortController().signal)
+    await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]))
+  })
+
+  it('stand still in a pause while the input of the next is on its way', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    const [gate, stop] = [new Gate(), new AbortController()]
+    const content = vi.fn(async () => await new Promise<Uint8Array>(() => undefined))
+    const task = wasmTask(new Uint8Array(), {
+      input: { directory: 'TASK_DIR', files: [{ path: 'data.bin', size: 1, content }] }
+    })
+    const ended = executor.run(task, { signal: stop.signal, gate, collect: async () => undefined })
+    await vi.waitFor(() => expect(content).toHaveBeenCalled())
+    for (const isOpen of [false, true]) {
+      gate.turn(isOpen)
+      await vi.waitFor(() => expect(stopped()).toBe(isOpen ? 0 : 1))
+    }
+    stop.abort()
+    expect(await ended).toMatchObject({ code: 'CANCELLED', usage: { wallMs: 0 } })
+  })
+
+  it('keep little memory together for each slot that is lent, as no task is charged for it', async () => {
+    const executor = await createWasmExecutor({ slots: 16, lentSlots: () => 1 })
+    try {
+      for (const app of ['one', 'another', 'a third']) {
+        const large = wasmTask(Buffer.alloc(150 * MIB, app))
+        expect((await runTask(executor, large)).outcome).toMatchObject({ code: 'ENTRYPOINT_INVALID' })
+      }
+      await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1))
+    } finally {
+      await executor.close()
+    }
+  })
+})
+
+describe.runIf(process.platform === 'linux')('an executor that expects a task', () => {
+  it('starts one runner of WebAssembly, which the next app gets and no other after it', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
+    await vi.waitFor(() => expect(runners('wasm-runner')).toHaveLength(1))
+    const early = runners('wasm-runner')
+    await executor.selfTest(new AbortController().signal)
+    expect(runners('wasm-runner')).toEqual(early)
+    await runTask(executor, wasmTask(Buffer.from('another app')))
+    expect(runners('wasm-runner')).toHaveLength(2)
+  })
+
+  it('starts no runner for the next job of the same app', async () => {
+    const executor = await createWasmExecutor({ slots: 1 })
+    onTestFinished(async () => await executor.close())
+    // a runner is a child from the moment of its start
+    const children = (): string => readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8')
+    await executor.expectTask?.('app')
+    await executor.selfTest(new AbortController().signal)
+    const before = children()
+    await executor.expectTask?.('app')
+    expect(children()).toBe(before)
+    await executor.expectTask?.('another')
+    expect(children()).not.toBe(before)
+  })
+
+  it('starts one interpreter of Python', async () => {
+    const executor = await createPythonWasmExecutor({ cacheDir, slots: 4 })
+    onTestFinished(async () => await executor.close())
+    for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
+    await vi.waitFor(() => expect(interpreters()).toHaveLength(1))
+  })
+})
+
+describe('an executor that rests', () => {
+  it.runIf(process.platform === 'linux')(
+    'keeps no more interpreters ready than slots are lent',
+    async () => {
+      let lent = 2
+      const executor = await createPythonWasmExecutor({ cacheDir, slots: 4, lentSlots: () => lent })
+      onTestFinished(async () => await executor.close())
+      const children = (): string[] => read(`self/task/${process.pid}`, 'children').trim().split(' ')
+      const before = children()
+      const started = (): string[] => children().filter(pid => !before.includes(pid))
+      await executor.selfTest(new AbortController().signal)
+      expect(started()).toHaveLength(2)
+      lent = 1
+      await executor.setResting?.(false)
+      await vi.waitFor(() => expect(started()).toHaveLength(1))
+    },
+    120_000
+  )
+
+  it.runIf(SLOW)(
+    'keeps no interpreter ready, and has them ready again after its next task; they step back behind other programs',
+    async () => {
+      const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
+      try {
+        await executor.selfTest(new AbortController().signal)
+        await executor.setResting?.(true)
+        await vi.waitFor(
+          () => {
+            expect(interpreters()).toEqual([])
+          },
+          { timeout: 20_000, interval: 20 }
+        )
+        await executor.setResting?.(false)
+        await executor.selfTest(new AbortController().signal)
+        await vi.waitFor(
+          () => {
+            expect(interpreters().length).toBeGreaterThanOrEqual(2)
+            expect(interpreters().every(pid => getPriority(pid) === 7)).toBe(true)
+            // where memory runs out, and where one crashes, the owner's programs and disk come first
+            for (const pid of interpreters()) {
+              expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
+              expect(read(String(pid), 'limits')).toMatch(/^Max core file size +1 /m)
+            }
+            // the priority of its session, where the kernel has one: it comes first
+            for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
+          },
+          { timeout: 20_000, interval: 20 }
+        )
+      } finally {
+        await executor.close()
+      }
+    }
+  )
+})

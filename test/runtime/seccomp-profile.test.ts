@@ -1,0 +1,65 @@
+import { describe, expect, it } from 'vitest'
+import { seccompProfile } from '../../src/runtime/sandbox/seccomp-profile.ts'
+
+interface Rule {
+  readonly names: readonly string[]
+  readonly action: string
+  readonly args: readonly { index: number; value: number; valueTwo?: number; op: string }[]
+}
+
+const { defaultAction, syscalls } = JSON.parse(seccompProfile()) as { defaultAction: string; syscalls: Rule[] }
+const [ALLOWED, REFUSED, MISSING] = ['SCMP_ACT_ALLOW', 'SCMP_ACT_ERRNO', 'SCMP_ACT_TRACE']
+
+/** What the rules that fit a call say, all of them: engines take them in any order. */
+function answerTo(name: string, ...given: readonly number[]): string {
+  const fits = ({ index, value, valueTwo, op }: Rule['args'][number]): boolean =>
+    op === 'SCMP_CMP_GT' ? (given[index] ?? 0) > value : ((given[index] ?? 0) & value) >>> 0 === valueTwo
+  const actions = syscalls.filter(rule => rule.names.includes(name) && rule.args.every(fits)).map(rule => rule.action)
+  return [...new Set(actions)].join(' or ') || defaultAction
+}
+
+function notAllowed(count: number, ask: (number: number) => string): readonly number[] {
+  return [...Array(count).keys()].filter(number => ask(number) !== ALLOWED)
+}
+
+describe('the filter of system calls that an engine gets', () => {
+  it('lets no call pass that it does not know, such as that by which XFS takes a whole disk at once', () => {
+    for (const name of ['file_setattr', 'a_call_of_next_year']) expect(answerTo(name)).toBe(MISSING)
+  })
+
+  it('refuses clone3 without an error, which gVisor would tell as one at which threads fail', () => {
+    expect(answerTo('clone3')).toBe(MISSING)
+    // a tracer could let it pass
+    expect(answerTo('ptrace')).toBe(REFUSED)
+  })
+
+  it('gives an app no filter of its own, and all else that it may ask about itself', () => {
+    expect(answerTo('seccomp', 1, 0)).toBe(REFUSED)
+    expect(notAllowed(128, option => answerTo('prctl', option))).toEqual([22])
+    // the numbers of these spell their names
+    for (const option of [0x53564d41, 0x59616d61, 0x41555856]) expect(answerTo('prctl', option)).toBe(ALLOWED)
+  })
+
+  it('allows just the cases of a call that it does not refuse', () => {
+    expect(notAllowed(1056, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
+    expect(notAllowed(256, kind => answerTo('ioctl', 0, 0xc0080001 + kind * 256))).toEqual([0x58, 0x66, 0x94])
+    expect(notAllowed(128, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 26, 27, 47, 50, 51, 60, 73])
+    for (const level of [0, 1, 17, 41, 58, 255, 270]) expect(answerTo('setsockopt', 0, level, 18)).toBe(ALLOWED)
+    expect(notAllowed(128, name => answerTo('setsockopt', 0, 6, name))).toEqual([18, 31])
+    expect(notAllowed(16, kind => answerTo('socket', 10, kind + 0x80000, 58))).toEqual([5, 6])
+    expect(answerTo('socket', 40, 1, 0)).toBe(REFUSED)
+    expect(answerTo('socket', 2, 1, 132)).toBe(REFUSED)
+    expect(answerTo('clone', 0x10000011)).toBe(REFUSED)
+    expect(answerTo('clone', 0x3d0f00)).toBe(ALLOWED)
+    expect(notAllowed(8, flags => answerTo('memfd_create', 0, flags))).toEqual([4, 5, 6, 7])
+    for (const name of ['fallocate', 'io_setup']) expect(answerTo(name)).toBe(REFUSED)
+  })
+
+  it('asks once for each argument in a rule, as engines would take either answer', () => {
+    for (const { args } of syscalls) expect(new Set(args.map(({ index }) => index)).size).toBe(args.length)
+  })
+
+  it('is short, as an engine translates it for each container, and gVisor starts none with 600 comparisons', () => {
+    expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(143)
+  })
+})

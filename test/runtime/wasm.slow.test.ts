@@ -1,0 +1,390 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import wabt from 'wabt'
+import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
+import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
+import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
+import type { Executor } from '../../src/model/task.ts'
+import { fixture, inMemory, MIB, run, wasmTask } from './support/tasks.ts'
+
+const toolkit = await wabt()
+const compile = (source: string): Uint8Array => toolkit.parseWat('test.wat', source).toBinary({}).buffer
+const WASI = '(import "wasi_snapshot_preview1"'
+/** A command with the given body, memory and data; `$exit`, `$write`, `$open`, `$unlink` are imported. */
+const command = (body: string, memory = '1', data = ''): Uint8Array =>
+  compile(`(module
+  ${WASI} "proc_exit" (func $exit (param i32)))
+  ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+  ${WASI} "path_unlink_file" (func $unlink (param i32 i32 i32) (result i32)))
+  (memory (export "memory") ${memory}) ${data}
+  (func $loop (export "loop") (call $loop) (call $loop))
+  (func (export "_start") ${body}))`)
+const create = (path: string, fd = 6): string =>
+  `(call $open (i32.const ${fd}) (i32.const 0) (i32.const 1024) (i32.const ${path.length}) ` +
+  '(i32.const 1) (i64.const 64) (i64.const 0) (i32.const 0) (i32.const 16))'
+const name = (path: string): string => `(data (i32.const 1024) "${path}")`
+const flood = (
+  fd: string
+): string => `(i32.store (i32.const 0) (i32.const 2048)) (i32.store (i32.const 4) (i32.const 60000))
+  (loop $more (br_if $more (i32.eqz (call $write ${fd} (i32.const 0) (i32.const 1) (i32.const 8))))) (call $exit (i32.const 9))`
+
+const copy = compile(fixture('copy.wat').toString())
+const printAndSpin = command(
+  `(i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+  (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))) (loop $l (br $l))`,
+  '1',
+  name('x')
+)
+const quick = { ...wasmTask(copy), bundle: [inMemory('main.wasm', copy), inMemory('long.wasm', printAndSpin)] }
+const isolations =
+  (await detectIsolation()) === 'namespaces' ? (['namespaces', 'process'] as const) : (['process'] as const)
+
+describe.each(isolations)('a WebAssembly task under isolation %s', isolation => {
+  let executor: Executor
+  beforeAll(async () => {
+    executor = await createWasmExecutor({ slots: 1, isolation })
+  })
+  afterAll(() => executor.close())
+
+  it('copies its input', async () => {
+    const { outcome, files } = await run(
+      executor,
+      wasmTask(copy, {
+        input: { directory: 'TASK_DIR', files: [inMemory('data.bin', new Uint8Array(3 * MIB).fill(7))] }
+      })
+    )
+    expect(outcome).toMatchObject({ ok: true })
+    expect([...files.keys()]).toEqual(['copy'])
+    expect(files.get('copy')?.equals(Buffer.alloc(3 * MIB, 7))).toBe(true)
+  })
+
+  it('runs with more memory than a module can address', async () => {
+    const { outcome } = await run(executor, wasmTask(command(''), { limits: { memoryMiB: 8192 } }))
+    expect(outcome).toMatchObject({ ok: true })
+  })
+
+  it('is to blame for an exit code of 64 bits', async () => {
+    const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
+      (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 3))))`)
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ failureClass: 'app', exitCode: 3 })
+  })
+
+  it('fails by an exit code whose lower half is zero', async () => {
+    const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
+      (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 0x100000000))))`)
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ code: 'EXIT_NONZERO' })
+  })
+
+  it('tells a name that begins with a byte order mark from the same without it', async () => {
+    const module = command(`(drop ${create('four')})`, '1', name('\\ef\\bb\\bfa'))
+    const { files } = await run(executor, wasmTask(module))
+    expect([...files.keys()]).toEqual(['\ufeffa'])
+  })
+
+  it('names a file by an address beyond 2 GiB', async () => {
+    const high = `(i32.const ${2 ** 31})`
+    const body = `(i32.store8 ${high} (i32.const 97)) (drop ${create('a').replace('(i32.const 1024)', high)})`
+    const { files } = await run(executor, wasmTask(command(body, '32769'), { limits: { memoryMiB: 2100 } }))
+    expect([...files.keys()]).toEqual(['a'])
+  })
+
+  it('passes the self-test', () => executor.selfTest(new AbortController().signal))
+
+  it.each<readonly [string, () => Uint8Array, Parameters<typeof wasmTask>[1], object]>([
+    [
+      'an exit code',
+      () => command('(call $exit (i32.const 3))'),
+      {},
+      { code: 'EXIT_NONZERO', exitCode: 3, message: 'exited with code 3' }
+    ],
+    ['an exit code below zero', () => command('(call $exit (i32.const -1))'), {}, { code: 'EXIT_NONZERO' }],
+    [
+      'a trap',
+      () => command('unreachable'),
+      {},
+      { failureClass: 'app', code: 'EXIT_NONZERO', message: 'was stopped by an error it could not handle: unreachable' }
+    ],
+    [
+      'a stack overflow',
+      () => command('(call $loop)'),
+      {},
+      { failureClass: 'app', code: 'EXIT_NONZERO', message: expect.stringContaining('call stack') }
+    ],
+    [
+      'a runaway loop',
+      () => command('(loop $l (br $l))'),
+      { limits: { wallMs: 700 } },
+      { failureClass: 'app', code: 'TIMEOUT', message: 'ran longer than 700 ms' }
+    ],
+    [
+      'a memory hog',
+      () => command('(loop $l (br_if $l (i32.ge_s (memory.grow (i32.const 16)) (i32.const 0)))) unreachable'),
+      { limits: { memoryMiB: 32 } },
+      { failureClass: 'app', code: 'MEMORY_EXCEEDED', message: expect.stringContaining('used more than 32 MiB') }
+    ],
+    [
+      'a module that starts too large',
+      () => command('', '1024'),
+      { limits: { memoryMiB: 32 } },
+      {
+        failureClass: 'app',
+        code: 'MEMORY_EXCEEDED',
+        message: 'used more than 32 MiB of memory: starts with 64 MiB of memory'
+      }
+    ],
+    [
+      '10 GB of results',
+      () => command(`(drop ${create('big')}) ${flood('(i32.load (i32.const 16))')}`, '1', name('big')),
+      { limits: { outputBytes: MIB } },
+      { code: 'OUTPUT_EXCEEDED', message: 'wrote more than 1 MiB of results' }
+    ],
+    [
+      'a path out of its folder',
+      () => command(`(call $exit ${create('../x')})`, '1', name('../x')),
+      {},
+      { code: 'EXIT_NONZERO', exitCode: 76 }
+    ],
+    [
+      'writing to the app folder',
+      () => command(`(call $exit ${create('x', 3)})`, '1', name('x')),
+      {},
+      { code: 'EXIT_NONZERO', exitCode: 69 }
+    ],
+    [
+      'removing its own module',
+      () => command('(call $exit (call $unlink (i32.const 3) (i32.const 1024) (i32.const 9)))', '1', name('main.wasm')),
+      {},
+      { code: 'EXIT_NONZERO', exitCode: 69 }
+    ],
+    [
+      'an import of the host',
+      () => compile('(module (import "env" "system" (func)) (memory (export "memory") 1) (func (export "_start")))'),
+      {},
+      { failureClass: 'app', code: 'ENTRYPOINT_INVALID', message: expect.stringContaining('imports env.system') }
+    ],
+    [
+      'an import whose name fits no frame',
+      () => compile(`(module (import "env" "${'a'.repeat(MIB)}" (func)))`),
+      {},
+      { failureClass: 'app', code: 'ENTRYPOINT_INVALID' }
+    ],
+    [
+      'an imported memory',
+      () => compile('(module (import "env" "memory" (memory 1)) (func (export "_start")))'),
+      {},
+      { code: 'ENTRYPOINT_INVALID' }
+    ],
+    [
+      'a file that is no module',
+      () => Buffer.from('not wasm at all'),
+      {},
+      { code: 'ENTRYPOINT_INVALID', message: 'the entrypoint main.wasm is not a WebAssembly module' }
+    ],
+    ['a module cut short', () => copy.subarray(0, 60), {}, { code: 'ENTRYPOINT_INVALID' }]
+  ])('stops %s with a clear reason and stays healthy', async (_name, module, change, expected) => {
+    const { outcome, files } = await run(executor, wasmTask(module(), change))
+    expect(outcome).toMatchObject({ ok: false, ...expected })
+    expect(files.size).toBe(0)
+    expect((await run(executor, wasmTask(copy))).outcome).toMatchObject({ ok: true })
+  })
+
+  it('keeps the limit of endless output', async () => {
+    const { outcome, live } = await run(
+      executor,
+      wasmTask(command(flood('(i32.const 1)')), { limits: { logBytes: 5000, wallMs: 700 } })
+    )
+    expect(outcome).toMatchObject({ ok: false, code: 'TIMEOUT', logs: { truncated: true } })
+    expect(live.length).toBe(5000)
+  })
+
+  it('runs many tasks of one bundle, and returns those behind a stuck one to the line', async () => {
+    const task = wasmTask(copy)
+    const warm = await Promise.all(Array.from({ length: 200 }, () => run(executor, task)))
+    const stuck = run(executor, wasmTask(command('(loop $l (br $l))'), { limits: { wallMs: 500 } }))
+    const behind = await Promise.all(Array.from({ length: 20 }, () => run(executor, task)))
+    expect((await stuck).outcome).toMatchObject({ code: 'TIMEOUT' })
+    expect(
+      [...warm, ...behind].every(({ outcome, files }) => outcome.ok && files.get('copy')?.toString() === 'hello')
+    ).toBe(true)
+  })
+
+  // V8 goes on compiling the app of the task before meanwhile, which can take gigabytes
+  it.runIf(process.platform === 'linux')('holds a runner to its memory while the input is on its way', async () => {
+    const task = wasmTask(copy)
+    await run(executor, task)
+    const resident = vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(8192 * MIB)
+    onTestFinished(() => resident.mockRestore())
+    const files = [{ path: 'data.bin', size: 1, content: async () => await delay(2000, new Uint8Array(1)) }]
+    const { outcome } = await run(executor, { ...task, input: { directory: 'TASK_DIR', files } })
+    expect(outcome).toMatchObject({ code: 'MEMORY_EXCEEDED', usage: { wallMs: 0 } })
+  })
+
+  // else another app could keep the node busy just then, and this one take gigabytes meanwhile
+  it('gives a runner that starts no task before its memory is watched', async () => {
+    const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
+    onTestFinished(() => void vi.restoreAllMocks())
+    const fresh = await createWasmExecutor({ slots: 1, isolation })
+    onTestFinished(async () => await fresh.close())
+    expect((await run(fresh, wasmTask(copy))).outcome).toMatchObject({ ok: true })
+    expect(holdTo).toHaveBeenCalledBefore(send)
+  })
+
+  it.each(['another app', 'the same app'])('counts no memory that %s had before a task', async before => {
+    const count = (most: number, body = ''): string =>
+      `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 ` +
+      `(i32.add (local.get 0) (i32.const 1))) (i32.const ${most}))))`
+    const touch = '(i32.store (i32.shl (local.get 0) (i32.const 12)) (i32.const 1))'
+    const bundle = [
+      inMemory('large.wasm', command(count(179_000, touch), '11200')),
+      inMemory('long.wasm', command(count(900_000_000)))
+    ]
+    const app = { ...wasmTask(copy), bundle }
+    const large = { ...app, entrypoint: 'large.wasm', limits: { ...app.limits, memoryMiB: 800 } }
+    expect((await run(executor, large)).outcome).toMatchObject({ ok: true })
+    const bundleKey = before === 'the same app' ? app.bundleKey : 'another'
+    const long = { ...app, bundleKey, entrypoint: 'long.wasm', limits: { ...app.limits, memoryMiB: 32 } }
+    expect((await run(executor, long)).outcome).toMatchObject({ ok: true })
+  })
+
+  it('sees the files of its app in the same order and with the same numbers, whatever ran before', async () => {
+    const list = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
+      ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32))) (memory (export "memory") 1)
+      (func (export "_start")
+        (drop (call $list (i32.const 3) (i32.const 1024) (i32.const 1024) (i64.const 2) (i32.const 4)))
+        (i32.store (i32.const 0) (i32.const 1024))
+        (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))`)
+    const bundle = [inMemory('first.txt', ''), inMemory('main.wasm', list), inMemory('second.txt', '')]
+    const task = { ...wasmTask(list), bundle }
+    // the key of an app is the same in any order, so any coordinator can choose that of a runner
+    const before = await run(executor, { ...task, bundle: bundle.toReversed() })
+    const { live } = await run(executor, task)
+    expect(live).toMatch(/first.*second/s)
+    expect(live).toBe(before.live)
+  })
+
+  it('lists every file of a folder, also where it removes each before it asks for the next', async () => {
+    // an entry has 24 bytes before its name, and begins with the number of the next one
+    const module = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
+      ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+      ${WASI} "path_unlink_file" (func $unlink (param i32 i32 i32) (result i32))) (memory (export "memory") 1)
+      ${name('abcd')} (func (export "_start") ${['a', 'ab', 'abc'].map(path => `(drop ${create(path)})`).join(' ')}
+        (loop $next
+          (drop (call $list (i32.const 6) (i32.const 64) (i32.const 27) (i64.load (i32.const 64)) (i32.const 4)))
+          (if (i32.eqz (i32.load (i32.const 4))) (then (return)))
+          (drop (call $unlink (i32.const 6) (i32.const 88) (i32.load (i32.const 80))))
+          (br $next))))`)
+    const { outcome, files } = await run(executor, wasmTask(module))
+    expect(outcome).toMatchObject({ ok: true })
+    expect([...files.keys()]).toEqual([])
+  })
+
+  it('is told that a folder is there already', async () => {
+    const make = '(call $make (i32.const 6) (i32.const 1024) (i32.const 1))'
+    const module = compile(`(module ${WASI} "path_create_directory" (func $make (param i32 i32 i32) (result i32)))
+      ${WASI} "proc_exit" (func $exit (param i32))) (memory (export "memory") 1) ${name('a')}
+      (func (export "_start") (if ${make} (then unreachable)) (call $exit ${make})))`)
+    const EEXIST = 20
+    expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ exitCode: EEXIST })
+  })
+
+  it('appends to a file once it has asked for that, as "fdopen" does', async () => {
+    const write = '(drop (call $write (i32.load (i32.const 16)) (i32.const 0) (i32.const 1) (i32.const 8)))'
+    const module = compile(`(module ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+      ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+      ${WASI} "fd_fdstat_set_flags" (func $set (param i32 i32) (result i32)))
+      ${WASI} "fd_fdstat_get" (func $get (param i32 i32) (result i32))) (memory (export "memory") 1) ${name('a')}
+      (func (export "_start") (i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+        (drop ${create('a')}) ${write} (drop ${create('a')}) (drop (call $set (i32.load (i32.const 16)) (i32.const 1)))
+        (drop (call $get (i32.load (i32.const 16)) (i32.const 32)))
+        (drop (call $set (i32.load (i32.const 16)) (i32.load16_u (i32.const 34)))) ${write}))`)
+    expect((await run(executor, wasmTask(module))).files.get('a')?.toString()).toBe('aa')
+  })
+
+  it('has what it needs of an app whose last task was refused', async () => {
+    const task = wasmTask(copy)
+    const files = [{ path: '../x', size: 0, content: new Uint8Array() }]
+    const refused = await run(executor, { ...task, input: { directory: 'TASK_DIR', files } })
+    expect(refused.outcome).toMatchObject({ ok: false, code: 'SANDBOX_UNAVAILABLE' })
+    expect((await run(executor, task)).outcome).toMatchObject({ ok: true })
+  })
+
+  it('collects results once, also when a task that waits is cancelled meanwhile', async () => {
+    const task = wasmTask(copy)
+    // only after short ones do tasks wait in the pipe of the runner, and on a busy machine none is short
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    await run(executor, task)
+    const stop = new AbortController()
+    let collected = 0
+    const input = { directory: 'TASK_DIR' as const, files: [inMemory('data.bin', new Uint8Array(9 * MIB))] }
+    const first = executor.run(
+      { ...task, input },
+      {
+        signal: new AbortController().signal,
+        collect: async ({ data }) => {
+          collected++
+          stop.abort()
+          for await (const _ of data);
+        }
+      }
+    )
+    expect((await run(executor, task, stop.signal)).outcome).toMatchObject({ code: 'CANCELLED' })
+    expect(await first).toMatchObject({ ok: false, failureClass: 'node' })
+    expect(collected).toBe(1)
+  })
+
+  it('counts the time of a task that starts again, as one behind it was cancelled', async () => {
+    let now = performance.now()
+    vi.spyOn(performance, 'now').mockImplementation(() => now)
+    // after a short one, tasks wait in the pipe of the runner
+    await run(executor, quick)
+    const [behind, stop] = [new AbortController(), new AbortController()]
+    const long = run(executor, { ...quick, entrypoint: 'long.wasm' }, stop.signal, () => {
+      if (behind.signal.aborted) return stop.abort()
+      now += 10_000
+      behind.abort()
+    })
+    await run(executor, quick, behind.signal)
+    const { outcome, live } = await long
+    expect(live).toBe('xx')
+    expect(outcome.usage.wallMs).toBeCloseTo(10_000)
+  })
+
+  it('has no task wait behind one that has started again', async () => {
+    const two = await createWasmExecutor({ slots: 2, isolation })
+    onTestFinished(async () => await two.close())
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    await Promise.all([run(two, quick), run(two, quick)])
+    let starts = 0
+    const long = { ...quick, entrypoint: 'long.wasm', limits: { ...quick.limits, wallMs: 3_600_000 } }
+    void run(two, long, undefined, () => (starts += 1))
+    await expect.poll(() => starts, { timeout: 20_000 }).toBe(1)
+    const behind = new AbortController()
+    const [beside] = [run(two, quick), run(two, quick, behind.signal)]
+    await beside
+    vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 1)
+    behind.abort()
+    await expect.poll(() => starts, { timeout: 20_000 }).toBe(2)
+    const later = await Promise.all([run(two, quick), run(two, quick)])
+    expect(later.map(({ outcome }) => outcome.ok)).toEqual([true, true])
+  })
+
+  it('cancels a running task and one that waits', async () => {
+    const stop = new AbortController()
+    const endless = wasmTask(
+      command(
+        `(i32.store (i32.const 0) (i32.const 1024)) (i32.store (i32.const 4) (i32.const 1))
+      (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))) (loop $l (br $l))`,
+        '1',
+        name('x')
+      )
+    )
+    const running = run(executor, endless, stop.signal, () => {
+      stop.abort()
+    })
+    const waiting = run(executor, wasmTask(copy), stop.signal)
+    expect((await running).outcome).toMatchObject({ code: 'CANCELLED', logs: { stdout: 'x' } })
+    expect((await waiting).outcome).toMatchObject({ code: 'CANCELLED' })
+    expect((await run(executor, wasmTask(copy))).outcome.ok).toBe(true)
+  })
+})
