@@ -4,7 +4,7 @@ import { leaveCluster, placeHere } from '../cluster/own-machine.ts'
 import { dataFolder } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
-import { managerOf, removeService } from './service/service-node.ts'
+import { managerOf, removeService } from '../cluster/service/service-node.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)

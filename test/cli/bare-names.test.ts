@@ -1,7 +1,7 @@
 import { chown } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { blockOrTag } from '../../src/cli/job/job-request.ts'
+import { blockOrTag } from '../../src/sdk/jobs/prepare-job.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'

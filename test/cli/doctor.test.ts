@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { checkFolder, checkOpenFiles } from '../../src/cli/doctor/doctor-machine.ts'
+import { checkFolder, checkOpenFiles } from '../../src/cluster/doctor/machine-checks.ts'
 import {
   checkAuctions,
   checkClock,
@@ -8,7 +8,7 @@ import {
   checkVersions,
   checkWorker,
   type SeenAuction
-} from '../../src/cli/doctor/doctor-node.ts'
+} from '../../src/cluster/doctor/node-checks.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import type { WorkerStatus } from '../../src/worker/reports.ts'
 import { folder } from '../support/folder.ts'

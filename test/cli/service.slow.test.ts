@@ -13,7 +13,7 @@ import {
   launchdPlist,
   type ServiceSpec,
   systemdUnit
-} from '../../src/cli/service/service-files.ts'
+} from '../../src/cluster/service/unit-files.ts'
 import { folder } from '../support/folder.ts'
 
 const run = promisify(execFile)

@@ -8,7 +8,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, it, onTestFinished,
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import type { JobOptions } from '../../src/cli/job/job-options.ts'
-import { prepareJob, uploadJob } from '../../src/cli/job/job-request.ts'
+import { prepareJob, uploadJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { archiveOf, makeImage, tar } from '../containers/support/image.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
-import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
+import { openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 
 it('no Ctrl-Z suspends a command that tries an app, which would run on unwatched', async () => {

@@ -1,7 +1,7 @@
 import { realpath, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { prepareJob } from '../../src/cli/job/job-request.ts'
+import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
-import { openBlockSandbox } from '../../src/cli/app/block-sandbox.ts'
+import { openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 

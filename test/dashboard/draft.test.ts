@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, it, vi } from 'vitest'
-import { prepareJob } from '../../src/cli/job/job-request.ts'
+import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import type { ListedJob } from '../../src/dashboard/data.ts'
 
 // the page reads there which node serves it

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { allExamples } from '../../src/cli/example/example-folder.ts'
+import { allExamples } from '../../src/sdk/examples/catalog.ts'
 import { CommandFolder } from '../support/command.ts'
 
 /** All workloads, with the packages they need: this takes an hour on a small machine, and a container platform. */

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
-import { credentialsOfProfile } from '../../src/cli/access/aws-credentials.ts'
+import { credentialsOfProfile } from '../../src/data/sources/aws-profile.ts'
 import { systemClock } from '../../src/node/system-services.ts'
 import { Secrets } from '../../src/server/service/secrets.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'

@@ -8,7 +8,7 @@ import { sayElsewhere } from '../connection.ts'
 import { addCommand, pairOf, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
 import { readSecret } from '../user-input.ts'
-import type { ImportedCredentials } from './aws-credentials.ts'
+import type { ImportedCredentials } from '../../data/sources/aws-profile.ts'
 
 const TYPED_KEYS = ['accessKey', 'secretKeyFile', 'sessionTokenFile']
 
@@ -65,8 +65,8 @@ async function set(id: string, command: SetCommand): Promise<void> {
 
 async function credentialsOf(id: string, command: SetCommand): Promise<ImportedCredentials> {
   const { profile, fromEnv, accessKey, secretKeyFile, sessionTokenFile } = command
-  if (profile !== undefined) return await (await import('./aws-credentials.ts')).credentialsOfProfile(profile)
-  if (fromEnv === true) return (await import('./aws-credentials.ts')).credentialsOfEnvironment()
+  if (profile !== undefined) return await (await import('../../data/sources/aws-profile.ts')).credentialsOfProfile(profile)
+  if (fromEnv === true) return (await import('../../data/sources/aws-profile.ts')).credentialsOfEnvironment()
   return {
     accessKeyId: accessKey,
     secretAccessKey: await readSecret(`secret key of ${id}`, secretKeyFile),

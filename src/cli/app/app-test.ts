@@ -21,8 +21,8 @@ import { untilInterrupted } from '../leaving.ts'
 import { jsonOrText, pairOf } from '../options.ts'
 import { escapeControls, EXIT, type Format, formatBytes, print, printJson, say } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
-import { notDeterministic, runRepeatedly } from './app-determinism.ts'
-import { openBlockSandbox, type SandboxRun } from './block-sandbox.ts'
+import { notDeterministic, runRepeatedly } from '../../sdk/local/determinism.ts'
+import { openBlockSandbox, type SandboxRun } from '../../sdk/local/block-sandbox.ts'
 
 export interface TestCommand {
   readonly input?: string

@@ -183,7 +183,7 @@ async function install(part: EnginePart, command: CommandOptions): Promise<void>
 }
 
 async function createLike(name: string, dir: string, command: NewCommand): Promise<void> {
-  const { copyExample, findExample } = await import('../example/example-folder.ts')
+  const { copyExample, findExample } = await import('../../sdk/examples/catalog.ts')
   await copyExample(await findExample(name), dir, new AbortController().signal)
   await trustFolder(dir)
   const { block } = await readBlock(dir)

@@ -13,8 +13,8 @@ import { nodeFolders } from '../connection.ts'
 import type { CoordinatorStatus } from '../node/status.ts'
 import { type Run, withOutput } from '../options.ts'
 import { colours, type CommandOptions, EXIT, formatDuration, present, printResult } from '../output.ts'
-import { stoppedServiceOf } from '../service/service-node.ts'
-import { broken, checkFolder, checkMachine, checkOpenFiles, type Finding, ok, type Severity } from './doctor-machine.ts'
+import { stoppedServiceOf } from '../../cluster/service/service-node.ts'
+import { broken, checkFolder, checkMachine, checkOpenFiles, type Finding, ok, type Severity } from '../../cluster/doctor/machine-checks.ts'
 import {
   checkAuctions,
   checkClock,
@@ -26,8 +26,8 @@ import {
   checkWorker,
   type DialResult,
   type SeenAuction
-} from './doctor-node.ts'
-import { failedSelfTest, runSelfTests } from './doctor-self-tests.ts'
+} from '../../cluster/doctor/node-checks.ts'
+import { failedSelfTest, runSelfTests } from '../../cluster/doctor/self-tests.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)

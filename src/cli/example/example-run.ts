@@ -15,7 +15,7 @@ import { warnOfApps } from '../consent.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { Leaving } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
-import { type Example, type ExampleCase, libraryOf, prepareExample, withoutSamples } from './example-folder.ts'
+import { type Example, type ExampleCase, libraryOf, prepareExample, withoutSamples } from '../../sdk/examples/catalog.ts'
 import { checkResult, type ExampleVerdict } from './verdict.ts'
 
 interface RunOptions extends CommandOptions {

@@ -22,7 +22,7 @@ import {
   printRows,
   say
 } from '../output.ts'
-import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from './example-folder.ts'
+import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from '../../sdk/examples/catalog.ts'
 import { type CheckedRun, coordinatorRuns, runAndCheck, WORKERS } from './example-run.ts'
 import { type ExampleVerdict, showVerdict } from './verdict.ts'
 

@@ -2,7 +2,7 @@ import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { colours, formatBytes, print, printRows } from '../output.ts'
-import type { ExampleCase } from './example-folder.ts'
+import type { ExampleCase } from '../../sdk/examples/catalog.ts'
 
 /** What the check.mjs of an example finds in a result. */
 export interface ExampleVerdict {

@@ -17,7 +17,7 @@ import {
 } from '../output.ts'
 import { jobStateText, counted, shortPeer } from '../../model/words.ts'
 import type { JobOptions } from './job-options.ts'
-import { prepareJob, uploadJob } from './job-request.ts'
+import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { sayElsewhere } from '../connection.ts'
 import { requireTrustToSend } from '../consent.ts'
 import { untilInterrupted } from '../leaving.ts'

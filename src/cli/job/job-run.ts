@@ -13,7 +13,7 @@ import { requireTrustToRun, requireTrustToSend, warnOfApps } from '../consent.ts
 import { Leaving } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from './job-options.ts'
-import { type PreparedJob, prepareJob, uploadJob } from './job-request.ts'
+import { type PreparedJob, prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { checkResultFolder } from './result-folder.ts'
 import {
   type AwaitedJob,

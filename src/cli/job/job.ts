@@ -277,7 +277,7 @@ interface RetryCommand extends WaitCommand {
 /** Runs what is missing of a failed job, with a mended app if one is named. */
 async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
-  const params = param === undefined ? undefined : (await import('./job-request.ts')).retryParams(param)
+  const params = param === undefined ? undefined : (await import('../../sdk/jobs/prepare-job.ts')).retryParams(param)
   const client = await findCoordinator(data)
   const mended = app === undefined ? undefined : await uploadApp(client, app, id, command)
   const job = await client.jobs.retry(id, mended, { assembler, params })
@@ -297,7 +297,7 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
 
 /** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
 async function uploadApp(client: Nightshift, name: string, jobId: string, { hidden }: RetryCommand): Promise<string> {
-  const { blockOrTag } = await import('./job-request.ts')
+  const { blockOrTag } = await import('../../sdk/jobs/prepare-job.ts')
   const app = await blockOrTag(name, 'app')
   await (await import('../consent.ts')).requireTrustToSend(client, [app])
   if (typeof app === 'string') return app

@@ -4,7 +4,7 @@ import { commandText } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { withoutControls } from '../../util/terminal-text.ts'
 import { type Format, formatDuration, say } from '../output.ts'
-import { signalOf } from './joblog.ts'
+import { signalOf } from '../../sdk/commands/joblog.ts'
 import { writeOutput } from './printing.ts'
 
 const MAX_LISTED_FAILURES = 10

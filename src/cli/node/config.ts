@@ -5,7 +5,7 @@ import { ownerFile, readOwnerRules, writeOwnerSettings, writtenSettings } from '
 import { dataFolder } from '../../util/paths.ts'
 import { addCommand, jsonOrText, type Run } from '../options.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
-import { parseSchedule } from './hours.ts'
+import { parseSchedule } from '../../node/hours.ts'
 
 export function define(config: Command, run: Run): void {
   withOwnerSettings(addCommand(config, 'list', 'the rules in force, and which of them you set')).action(run(list))

@@ -26,7 +26,7 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { givenLines } from '../user-input.ts'
 import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, present, printResult } from '../output.ts'
-import { ChunkSample, rerunChunks, type RerunSources } from './receipt-rerun.ts'
+import { ChunkSample, rerunChunks, type RerunSources } from '../../sdk/receipts/rerun.ts'
 
 export function define(receipt: Command, run: Run): void {
   withCoordinator(addCommand(receipt, 'verify <file>', 'check a receipt: every signature, line and sum; needs no node'))

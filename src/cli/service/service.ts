@@ -18,8 +18,8 @@ import { replaceFile } from '../../fs/replace-file.ts'
 import { logLineText } from '../../util/terminal-text.ts'
 import { addCommand, type Run, wholeIn } from '../options.ts'
 import { EXIT, type Format, present, print, printResult, say } from '../output.ts'
-import { type ServiceRole, ROLES, type ServiceSpec } from './service-files.ts'
-import { managerHere, type ServiceState, systemdVersion } from './service-manager.ts'
+import { type ServiceRole, ROLES, type ServiceSpec } from '../../cluster/service/unit-files.ts'
+import { managerHere, type ServiceState, systemdVersion } from '../../cluster/service/manager.ts'
 import {
   dataFolderIn,
   installedFile,
@@ -28,7 +28,7 @@ import {
   type StartOutcome,
   startService,
   troubleOf
-} from './service-node.ts'
+} from '../../cluster/service/service-node.ts'
 
 export function define(service: Command, run: Run): void {
   service.enablePositionalOptions()

@@ -14,10 +14,10 @@ import { PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { checkOwner, makeFolders } from '../../fs/other-users.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import { workFolder } from '../../fs/work-folder.ts'
-import { makeImage } from '../image.ts'
-import { recipeOf } from '../../sdk/images.ts'
-import { say } from '../output.ts'
-import { Steps } from '../progress.ts'
+import { makeImage } from '../../cli/image.ts'
+import { recipeOf } from '../images.ts'
+import { say } from '../../cli/output.ts'
+import { Steps } from '../../cli/progress.ts'
 
 const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
 

@@ -11,7 +11,7 @@ import { removeTree } from '../../fs/remove-tree.ts'
 import { workFolder } from '../../fs/work-folder.ts'
 import { createLogger } from '../../util/logger.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { broken, type Finding, ok, warning } from './doctor-machine.ts'
+import { broken, type Finding, ok, warning } from './machine-checks.ts'
 
 /**
  * Runs a real task on each platform, as nodes test some only when a job needs them. A container engine is left to

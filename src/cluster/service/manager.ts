@@ -13,7 +13,7 @@ import {
   type ServiceRole,
   type ServiceSpec,
   systemdUnit
-} from './service-files.ts'
+} from './unit-files.ts'
 
 export interface ServiceState {
   readonly active: boolean

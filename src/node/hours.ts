@@ -1,5 +1,5 @@
-import { NightshiftError } from '../../model/errors.ts'
-import { type OwnerRules, WEEKDAYS } from '../../model/owner-rules.ts'
+import { NightshiftError } from '../model/errors.ts'
+import { type OwnerRules, WEEKDAYS } from '../model/owner-rules.ts'
 
 type Weekday = (typeof WEEKDAYS)[number]
 

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { access, constants, open, readdir } from 'node:fs/promises'
 import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { runsUnsandboxed } from '../../cluster/own-machine.ts'
+import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
 import { exposureToContainers, OUT_OF_REACH } from '../../runtime/containers/exposure.ts'
 import { ControlGroups } from '../../runtime/programs/control-groups.ts'
@@ -15,7 +15,7 @@ import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { NUMBER_HASHES, numberHashesAreKnown } from '../../util/number-hashes.ts'
 import { mostOpenFiles } from '../../util/open-files.ts'
-import { formatBytes } from '../output.ts'
+import { formatBytes } from '../../cli/output.ts'
 
 const GIB = 1024 ** 3
 /** A node syncs before every promise it makes. Slower than this, results and payments wait for the disk. */

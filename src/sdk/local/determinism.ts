@@ -14,7 +14,7 @@ import { fileBytes, openChecked } from '../../fs/other-users.ts'
 import { removeFolder } from '../../fs/remove-tree.ts'
 import { workFolder } from '../../fs/work-folder.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { folderBelow, copyResult } from '../job/result-folder.ts'
+import { folderBelow, copyResult } from '../../cli/job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 
 /** What several runs of a block on the same input say about its determinism. */

@@ -1,7 +1,7 @@
 import { appendFileSync, closeSync, fstatSync, openSync } from 'node:fs'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import type { CommandOutcome } from '../../sdk/commands/types.ts'
-import { commandText } from '../../sdk/template/replacement.ts'
+import type { CommandOutcome } from './types.ts'
+import { commandText } from '../template/replacement.ts'
 
 const HEADER = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
 /** Whatever some reader takes for the end of a line. */

@@ -3,11 +3,11 @@ import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { ApiClient } from '../../sdk/client/api-client.ts'
 import { readEndpoint } from '../../server/api/endpoint.ts'
-import { lastErrorIn } from '../../cluster/node-process.ts'
+import { lastErrorIn } from '../node-process.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { managerHere, programOutput, type ServiceManager, type ServiceState } from './service-manager.ts'
-import { type ServiceRole, ROLES } from './service-files.ts'
+import { managerHere, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
+import { type ServiceRole, ROLES } from './unit-files.ts'
 
 /** Why a service does not run. */
 interface Trouble {
