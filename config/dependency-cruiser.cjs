@@ -62,8 +62,7 @@ module.exports = {
           '^src/data/engines/process/main\\.ts$',
           '^src/runtime/runner/',
           '^src/data/engines/programs/',
-          '^src/runtime/hardware/speed-process\\.ts$',
-          '^src/network/polyfill\\.ts$'
+          '^src/runtime/hardware/speed-process\\.ts$'
         ]
       },
       to: {}

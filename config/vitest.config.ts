@@ -10,7 +10,7 @@ const UNIT = [
   ...['coordinator', 'dashboard', 'hardware', 'kernel', 'ledger', 'market', 'model', 'service', 'simulation'],
   ...['storage', 'util', 'verification', 'worker']
 ]
-const SETUP = ['src/network/polyfill.ts', 'test/support/setup.ts']
+const SETUP = ['src/network/libp2p/polyfill.ts', 'test/support/setup.ts']
 /** Timeouts report hangs. They are far above what a busy machine needs. */
 const TIMEOUT_MS = 300_000
 

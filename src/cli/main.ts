@@ -2,7 +2,7 @@
 import { fstatSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
-import '../network/polyfill.ts'
+import '../network/libp2p/polyfill.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { CachedLoader } from './code-cache.ts'
 

@@ -118,6 +118,6 @@ export async function startEmbeddedWorker(options: EmbeddedWorkerOptions): Promi
 }
 
 async function loadNodes() {
-  await import('../network/polyfill.ts')
+  await import('../network/libp2p/polyfill.ts')
   return await import('./nodes.ts')
 }

@@ -1,9 +1,10 @@
-import { isIPv4, isIPv6, type Socket } from 'node:net'
+import { isIPv4, isIPv6 } from 'node:net'
 import type { Connection } from '@libp2p/interface'
 import { isPrivateIp } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { SHARED_ADDRESS } from '../protocol/transport.ts'
+import { tcpSocketOf } from './libp2p/socket.ts'
 
 /** An IP address and TCP port that a node can be dialled at. */
 export interface DialAddress {
@@ -113,8 +114,7 @@ export function sharedAddress(address: Multiaddr): string | undefined {
 export function reachedAt(connection: Connection): Multiaddr {
   const { remoteAddr } = connection
   if (endpointOf(remoteAddr) !== undefined) return remoteAddr
-  // libp2p's classes have these properties, their types do not. Through a relay there is no socket
-  const { socket } = (connection as Connection & { readonly maConn: { readonly socket?: Socket } }).maConn
+  const socket = tcpSocketOf(connection)
   const [ip, port] = [socket?.remoteAddress?.split('%')[0], socket?.remotePort]
   return ip === undefined || port === undefined ? remoteAddr : multiaddr(multiaddrText({ ip, port }))
 }

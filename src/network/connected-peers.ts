@@ -2,7 +2,7 @@ import type { Clock } from '../model/services.ts'
 import type { PeerIntroduction } from '../protocol/transport.ts'
 import { deadline } from '../util/deadline.ts'
 import type { ControlSession } from './control/session.ts'
-import type { NetworkNode } from './node.ts'
+import type { NetworkNode } from './libp2p/node.ts'
 
 const CHECK_MS = 5_000
 /** A peer that was heard of within this time is not pinged. */

@@ -8,12 +8,12 @@ import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import type { Identity } from './identity.ts'
 import type { JoinCode } from './join-code.ts'
-import { protectorOf } from './network-key.ts'
-import { createNode } from './node.ts'
+import { protectorOf } from './libp2p/protector.ts'
+import { createNode } from './libp2p/node.ts'
 import { Bans } from './peer-faults.ts'
 import { answerQuestions, askPeer } from './questions.ts'
 import { toError } from './stream-io.ts'
-import { Traffic } from './traffic.ts'
+import { Traffic } from './libp2p/traffic.ts'
 
 const DIAL_MS = 10_000
 const RETRY_MS = 500

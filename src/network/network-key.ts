@@ -1,22 +1,15 @@
-import { createCipheriv, createHmac, randomBytes } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { open, stat } from 'node:fs/promises'
-import type { MessageStream } from '@libp2p/interface'
-import { byteStream } from '@libp2p/utils'
 import { NightshiftError } from '../model/errors.ts'
-import { deadline } from '../util/deadline.ts'
 import { obeyedText } from '../fs/other-users.ts'
 import { checkNoTeamFolder } from '../fs/private-folder.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
-
-/** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
-export type Protector = (connection: MessageStream, signal?: AbortSignal) => Promise<(data: Uint8Array) => Uint8Array>
+import { type Protector, protectorOf } from './libp2p/protector.ts'
 
 /** A key file: header, encoding, 32 bytes in hex. */
 const KEY_BYTES = 95
 const FORMAT = /^\/key\/swarm\/psk\/1\.0\.0\/\r?\n\/base16\/\r?\n[0-9a-f]{64}\s*$/i
-const HANDSHAKE_MS = 5_000
-const NONCE_BYTES = 24
 
 /**
  * Loads the key of a private network. A node without the key cannot even begin a connection.
@@ -24,33 +17,6 @@ const NONCE_BYTES = 24
  */
 export async function loadNetworkKey(file: string): Promise<Protector> {
   return protectorOf(await readNetworkKey(file))
-}
-
-/**
- * Each direction of a connection has a key of its own, to which both ends add: nothing that was overheard can be said
- * again, or said back. libp2p's own layer keeps memory of each connection, and fails for good after some thousands.
- */
-export function protectorOf(key: Uint8Array): Protector {
-  return async (connection, signal = deadline(HANDSHAKE_MS)) => {
-    const stream = byteStream(connection)
-    const own = randomBytes(NONCE_BYTES)
-    await stream.write(own, { signal })
-    const other = (await stream.read({ bytes: NONCE_BYTES, signal })).subarray()
-    stream.unwrap()
-    const isDialler = connection.direction === 'outbound'
-    const nonces = Buffer.concat(isDialler ? [own, other] : [other, own])
-    const cipherOf = (dialler: boolean) => {
-      const secret = createHmac('sha256', key)
-        .update(nonces)
-        .update(dialler ? 'dialler' : 'listener')
-        .digest()
-      return createCipheriv('chacha20', secret, Buffer.alloc(16))
-    }
-    const [sent, received] = [cipherOf(isDialler), cipherOf(!isDialler)]
-    const send = connection.send.bind(connection)
-    connection.send = data => send(sent.update(data.subarray()))
-    return data => received.update(data)
-  }
 }
 
 function keyText(key: Uint8Array): string {

@@ -1,4 +1,4 @@
-import '../../src/network/polyfill.ts'
+import '../../src/network/libp2p/polyfill.ts'
 import { type Figure, printFigures } from './figure.ts'
 
 const BENCHES: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { BandwidthMeter } from '../../src/network/traffic.ts'
+import { BandwidthMeter } from '../../src/network/bandwidth-meter.ts'
 
 const MIB = 1024 * 1024
 

@@ -2,7 +2,7 @@ import { RELAY_V2_HOP_CODEC, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v
 import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { RELAY_LIMITS } from '../../src/network/reach/relay-server.ts'
+import { RELAY_LIMITS } from '../../src/network/libp2p/relay-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'

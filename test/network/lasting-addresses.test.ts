@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { NetworkNode } from '../../src/network/node.ts'
+import type { NetworkNode } from '../../src/network/libp2p/node.ts'
 import { bareNode } from './support/bare-node.ts'
 
 const MINUTE_MS = 60_000

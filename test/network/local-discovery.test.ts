@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises'
 import type { MulticastDNSComponents } from '@libp2p/mdns'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { isNearby, localDiscovery } from '../../src/network/reach/local-discovery.ts'
+import { isNearby, localDiscovery } from '../../src/network/libp2p/local-discovery.ts'
 import { until } from './support/nodes.ts'
 import { announcement, dnsRecord, PTR, TXT } from './support/wire.ts'
 

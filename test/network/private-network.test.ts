@@ -5,8 +5,9 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { multiaddrConnectionPair } from '@libp2p/utils'
 import { describe, expect, it, vi } from 'vitest'
-import { encryption } from '../../src/network/limits/openings.ts'
-import { createNetworkKey, protectorOf } from '../../src/network/network-key.ts'
+import { encryption } from '../../src/network/libp2p/openings.ts'
+import { createNetworkKey } from '../../src/network/network-key.ts'
+import { protectorOf } from '../../src/network/libp2p/protector.ts'
 import { startNode, tempDir, until } from './support/nodes.ts'
 
 const SOON = { timeout: 20_000, interval: 50 }

@@ -1,4 +1,4 @@
-import '../../src/network/polyfill.ts'
+import '../../src/network/libp2p/polyfill.ts'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -3,7 +3,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, reachedAt, RELAYED_HOST, workerHost } from '../addresses.ts'
 import type { DialPolicy } from './dial-policy.ts'
-import type { NetworkNode } from '../node.ts'
+import type { NetworkNode } from '../libp2p/node.ts'
 
 interface OpenPortInit {
   readonly node: NetworkNode

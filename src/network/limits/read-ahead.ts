@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
-import { grantedBytes, limitWindow } from '../muxer.ts'
+import { grantedBytes, limitWindow } from '../libp2p/muxer.ts'
 import { StreamReader, unreadBytes } from '../stream-io.ts'
 
 /** Of one transfer, bytes. The least is what a stream may send from its start. */

@@ -1,7 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Logger } from '../../util/logger.ts'
 import { siteAt } from './connection-places.ts'
-import { halfFrameBytes } from '../muxer.ts'
+import { halfFrameBytes } from '../libp2p/muxer.ts'
 import { bytesWithinShare } from './read-ahead.ts'
 import { unreadBytes } from '../stream-io.ts'
 

@@ -18,9 +18,9 @@ import {
   scopeOf
 } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
-import { boundedMuxer } from '../muxer.ts'
-import type { Protector } from '../network-key.ts'
-import { encryption } from '../limits/openings.ts'
+import { boundedMuxer } from '../libp2p/muxer.ts'
+import type { Protector } from '../libp2p/protector.ts'
+import { encryption } from '../libp2p/openings.ts'
 import { answerQuestions } from '../questions.ts'
 
 /** addresses in one request */

@@ -9,7 +9,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { boundedDispatcher } from '../../util/http/http-client.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
-import type { OwnAddresses } from './own-addresses.ts'
+import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
 /** Where routers hear questions, and how long they may take to answer. */
 const EVERY_ROUTER = { address: '239.255.255.250', port: 1900, waitMs: 3_000 } as const

@@ -8,7 +8,7 @@ import type { Logger } from '../../util/logger.ts'
 import { multiaddrText, endpointOf, hostOrPeer, isRelayed, parsedAddress, scopeOf } from '../addresses.ts'
 import { askPeer } from '../questions.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
-import type { OwnAddresses } from './own-addresses.ts'
+import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
 const LOOK_MS = 2_000
 /** An answer counts this long; then the peer is asked again. */

@@ -1,6 +1,6 @@
 import { generateKeyPair } from '@libp2p/crypto/keys'
-import { createNode, type NetworkNode } from '../../../src/network/node.ts'
-import { Traffic } from '../../../src/network/traffic.ts'
+import { createNode, type NetworkNode } from '../../../src/network/libp2p/node.ts'
+import { Traffic } from '../../../src/network/libp2p/traffic.ts'
 
 /** A node of libp2p with the limits for each host, and none of Nightshift's protocols. It is not started yet. */
 export async function bareNode(more: Partial<Parameters<typeof createNode>[0]> = {}): Promise<NetworkNode> {

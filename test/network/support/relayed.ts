@@ -1,6 +1,6 @@
 import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
-import { RELAY_LIMITS } from '../../../src/network/reach/relay-server.ts'
+import { RELAY_LIMITS } from '../../../src/network/libp2p/relay-server.ts'
 import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import { type RawPeer, rawPeer } from './raw-peer.ts'
 

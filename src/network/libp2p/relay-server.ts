@@ -10,8 +10,8 @@ import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
 import { HostRates, type Share } from '../limits/host-rates.ts'
-import { isOfKey } from '../limits/library-bounds.ts'
-import { carriesConnection } from '../limits/openings.ts'
+import { isOfKey } from './library-bounds.ts'
+import { carriesConnection } from './openings.ts'
 import { pace, toError } from '../stream-io.ts'
 
 /** Limits of a node that serves as a relay. */

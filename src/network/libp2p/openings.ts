@@ -3,10 +3,10 @@ import { noise } from '@chainsafe/libp2p-noise'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { Libp2pOptions } from 'libp2p'
 import type { Uint8ArrayList } from 'uint8arraylist'
-import { DHT_PROTOCOL } from '../identify.ts'
-import type { Protector } from '../network-key.ts'
+import { DHT_PROTOCOL } from './identify.ts'
+import type { Protector } from './protector.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { drainTruly, writeWholePackets } from '../stream-io.ts'
+import { drainTruly, writeWholePackets } from './send-queue.ts'
 
 // libp2p reads the length of a message byte by byte, and takes names of protocols without end. Each byte costs it ten
 // microseconds in which nothing else runs: without these checks, one stranger on a slow line could stop a node.

@@ -7,8 +7,8 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
-import { TokenBucket } from '../util/token-bucket.ts'
-import { hostAt, HostRates } from './limits/host-rates.ts'
+import { TokenBucket } from '../../util/token-bucket.ts'
+import { hostAt, HostRates } from '../limits/host-rates.ts'
 
 /** Tells peers the addresses and protocols of this node when they connect, and asks for theirs. */
 export function identifyService(components: IdentifyComponents): Identify {

@@ -4,11 +4,11 @@ import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import type { SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
-import { HostRates, type Share } from './limits/host-rates.ts'
-import { keepFewPieces } from './limits/library-bounds.ts'
-import { checkMessages, securedPeer } from './limits/openings.ts'
-import { PeerFault } from './peer-faults.ts'
-import { pace, toError } from './stream-io.ts'
+import { HostRates, type Share } from '../limits/host-rates.ts'
+import { keepFewPieces } from './library-bounds.ts'
+import { checkMessages, securedPeer } from './openings.ts'
+import { PeerFault } from '../peer-faults.ts'
+import { pace, toError } from '../stream-io.ts'
 
 /** What may be on its way in one stream, and so in one frame. */
 const WINDOW_BYTES = 4 * 1024 * 1024
