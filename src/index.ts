@@ -8,11 +8,11 @@ export type { ErrorCode } from './model/errors.ts'
 export { NightshiftError } from './model/errors.ts'
 export type { JobView } from './model/job.ts'
 export { startEmbeddedCoordinator as startCoordinator, startEmbeddedWorker as startWorker } from './compat/exports.ts'
+export type { AnyJobRequest as JobRequest } from './compat/exports.ts'
 export type {
-  AnyJobRequest as JobRequest,
   EmbeddedCoordinator as ServedCoordinator,
   EmbeddedWorker as WorkerNode,
   EmbeddedWorkerOptions as WorkerOptions,
   ServedOptions
-} from './compat/exports.ts'
+} from './compat/node-types.ts'
 export { createLogger, type Logger } from './util/logger.ts'

@@ -1,100 +1,12 @@
 // Starting nodes from a program. The nodes load on the first call, so that importing the client stays cheap.
-import type { JobRequest, Nightshift } from '../sdk/client/nightshift.ts'
+import type { JobRequest } from '../sdk/client/jobs-api.ts'
 import type { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
-import type { ImageRules, PriceRules } from '../model/owner-rules.ts'
-import type { WorkerFaults } from '../cluster/chaos/faults.ts'
-import type { ServedCoordinator, ServedCoordinatorOptions } from '../server/api/coordinator.ts'
-import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
-import type { ReachOptions } from '../network/transport.ts'
-import type { WorkerNode } from '../node/worker-node.ts'
-import type { Executor } from '../model/task.ts'
-import type { OwnerOptions } from '../node/owner-watch.ts'
-import type { Logger } from '../util/logger.ts'
-import type { BankedAccount } from './bank/worker.ts'
-import type { accountFields, LegacyWorkerStatus } from './fields.ts'
-import type { Quarantine } from './http/quarantine.ts'
+import type { ServedOptions, EmbeddedCoordinator, EmbeddedWorkerOptions, EmbeddedWorker } from './node-types.ts'
 
 export type AnyJobRequest = JobRequest & {
   /** @deprecated Only `POST /v1/jobs` reads it. The client takes `files`. */
   source?: FileRef[]
-}
-
-export interface NodeOptions {
-  readonly dataDir: string
-  /** multiaddrs; default: a free port on loopback */
-  readonly listen?: readonly string[]
-  /** multiaddrs to stay connected to */
-  readonly peers?: readonly string[]
-  /** find peers on the local network; default false */
-  readonly mdns?: boolean
-  /** `local` lifts the limits per address and uses no DHT; default `local` without `listen`, else `open` */
-  readonly profile?: 'local' | 'open'
-  readonly reach?: ReachOptions
-  /** default: no container apps */
-  readonly containers?: Omit<ContainerOptions, 'rules' | 'names'> & {
-    readonly rules: ImageRules & { readonly allow?: readonly string[]; readonly deny?: readonly string[] }
-  }
-  /** peer ids of the same owner's nodes */
-  readonly own?: readonly string[]
-  /** run apps although this machine cannot sandbox them */
-  readonly allowProcessIsolation?: boolean
-  /** default: warnings and errors on stderr */
-  readonly log?: Logger
-}
-
-export interface ServedOptions
-  extends
-    NodeOptions,
-    Pick<ServedCoordinatorOptions, 'openingBalance' | 'adoptReceipts' | 'keepJobsDays' | 'remoteApi'> {
-  /** of the HTTP API on loopback; default: a free one */
-  readonly apiPort?: number
-  /** workers whose single result counts */
-  readonly trusted?: readonly string[]
-  /** @deprecated Must be loopback; see `remoteApi`. With it, damaged data gives a `quarantine` instead of an error. */
-  readonly apiHost?: string
-}
-
-export interface EmbeddedCoordinator extends ServedCoordinator {
-  /** a client with the owner's rights */
-  readonly connect: () => Promise<Nightshift>
-  /** @deprecated See `apiHost`. */
-  readonly quarantine?: Quarantine
-}
-
-// Not derived from the node's own options: their test hooks would pull unpublished packages into the published types.
-export interface EmbeddedWorkerOptions extends NodeOptions {
-  /** concurrent tasks; default: half of the cores */
-  readonly slots?: number
-  /** what it offers; default: all */
-  readonly cores?: number
-  readonly memoryMiB?: number
-  /** default: the host name */
-  readonly name?: string
-  /** who runs this worker, as the owners of jobs see it */
-  readonly operator?: string
-  /** executors that the caller shares between workers, and closes */
-  readonly sandboxes?: ReadonlyMap<string, Executor>
-  /** default: it lends the whole machine, always */
-  readonly ownerSettings?: OwnerOptions
-  /** what a new coordinator may owe, in units; default 1 BYC */
-  readonly creditLimit?: bigint
-  /** per mille of the suggested tariff; default 1000 */
-  readonly priceLevel?: number
-  /** `minimum` and `maximum` bound the bid for a chunk. The owner's settings take precedence */
-  readonly price?: Partial<PriceRules>
-  /** peer id of the coordinator that may net what this worker is owed */
-  readonly belongsTo?: string
-  /** faults to inject, for tests */
-  readonly behaviour?: WorkerFaults
-}
-
-export interface EmbeddedWorker extends WorkerNode {
-  readonly status: () => LegacyWorkerStatus
-  /** @deprecated Use `setOwnerCommand`. */
-  readonly say: WorkerNode['setOwnerCommand']
-  /** @deprecated Use `coordinatorAccounts`. */
-  readonly accounts: () => readonly ReturnType<typeof accountFields<BankedAccount>>[]
 }
 
 /**

@@ -15,7 +15,7 @@ import type {
   ServedOptions,
   EmbeddedWorker,
   EmbeddedWorkerOptions
-} from './exports.ts'
+} from './node-types.ts'
 import { accountFields, workerStatusFields } from './fields.ts'
 import { createQuarantineApi, quarantineFor } from './http/quarantine.ts'
 import { perChunkPrices } from './worker-options.ts'

@@ -1,6 +1,5 @@
 import { withoutWorker } from '../market/auction.ts'
-import { machineName, type OfferView } from '../model/machine.ts'
-import type { Isolation } from '../model/task.ts'
+import { machineName, type OfferView, type Isolation } from '../model/machine.ts'
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'

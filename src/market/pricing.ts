@@ -1,7 +1,6 @@
 import { tariff } from '../model/bytechip.ts'
-import { type OfferView, pickGpus, type RequirementsView } from '../model/machine.ts'
+import { type OfferView, pickGpus, type RequirementsView, type Isolation } from '../model/machine.ts'
 import { type Reason, reason } from '../model/reasons.ts'
-import type { Isolation } from '../model/task.ts'
 
 /** A chunk is priced for at least one core and one GiB. */
 const MIN_CORES = 1

@@ -3,7 +3,6 @@ import { type Static, Type } from '@sinclair/typebox'
 import { closed, Sha256 } from './files.ts'
 import type { ToolNeeds } from './machine-tools.ts'
 import type { Reason } from './reasons.ts'
-import type { Isolation } from './task.ts'
 import type { GpuAccess } from './gpu.ts'
 
 export interface Gpu {
@@ -241,3 +240,6 @@ function gpuClass(gpus: readonly Gpu[]): string {
     `${gpus.length} ${gpus[0]?.model.slice(0, 40) ?? ''} ` + createHash('sha256').update(all).digest('hex').slice(0, 12)
   )
 }
+
+/** How an app is kept away from the machine, strongest first. */
+export type Isolation = 'container' | 'namespaces' | 'process'

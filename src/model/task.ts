@@ -5,13 +5,10 @@ import { type BlockKind, type Network, NetworkSchema, type Platform, PLATFORMS, 
 import { bundleKey, Choice, closed, type FileRef, FileRefSchema, Sha256 } from './files.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from './ids.ts'
 import { LIMITS } from './limits.ts'
-import { type Image, type ImagePart, ImageSchema } from './machine.ts'
+import { type Image, type ImagePart, ImageSchema, type Isolation } from './machine.ts'
 import type { MachineTools, ToolNeeds } from './machine-tools.ts'
 import type { FileContent, Random } from './services.ts'
 import type { GpuRequest } from './gpu.ts'
-
-/** How an app is kept away from the machine, strongest first. */
-export type Isolation = 'container' | 'namespaces' | 'process'
 
 /** Memory of an app that asks for less, or for none. Its interpreter can take as much again. */
 export const LEAST_MEMORY_MIB = 512

@@ -10,7 +10,7 @@ import { countsOf } from '../util/counts.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering, withPeer } from './addresses.ts'
-import { TOLD } from './limits/dial-policy.ts'
+import { TOLD } from './libp2p/dial-queue.ts'
 import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
 

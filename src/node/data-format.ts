@@ -5,9 +5,9 @@ import {
   FORMAT,
   dataFormatOf,
   MIGRATING,
-  migrationBatches,
-  type RecordSource
+  migrationBatches
 } from '../kernel/migrations/formats.ts'
+import type { RecordSource } from '../kernel/migrations/records.ts'
 import { sourceOf } from '../billing/ledger/stored-ledger.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'

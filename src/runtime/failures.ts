@@ -1,7 +1,6 @@
 import { LIMITS } from '../model/limits.ts'
-import type { FailedOutcome, FailureClass, FailureCode, Limits } from '../model/task.ts'
+import type { FailedOutcome, FailureClass, FailureCode, Limits, CacheOverflow } from '../model/task.ts'
 import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
-import type { Full } from './result-area.ts'
 
 /** Why a task failed, before usage and logs are known. */
 export interface Failure {
@@ -139,3 +138,9 @@ function size(bytes: number): string {
   const kib = bytes / 1024
   return kib < 1024 ? `${Number(kib.toFixed(1))} KiB` : `${Number((kib / 1024).toFixed(1))} MiB`
 }
+
+/**
+ * `disk` says that the node's disk has no space to spare, and `hidden` that the app keeps the node from measuring the
+ * area.
+ */
+export type Full = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow

@@ -3,7 +3,7 @@ import { constants } from 'node:fs'
 import { chown, lstat, mkdir, open, opendir, readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../model/paths.ts'
-import type { CacheOverflow, Limits, TaskIo } from '../model/task.ts'
+import type { Limits, TaskIo } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
 import { removeFolder } from '../fs/remove-tree.ts'
 import {
@@ -11,19 +11,14 @@ import {
   outputBytesFailure,
   outputFilesFailure,
   outputInvalidFailure,
-  outputNamesFailure
+  outputNamesFailure,
+  type Full
 } from './failures.ts'
 
 const MIB = 1024 * 1024
 
 /** Folders and whatever else an app may make beside its result files. */
 export const EXTRA_ENTRIES = 4096
-
-/**
- * `disk` says that the node's disk has no space to spare, and `hidden` that the app keeps the node from measuring the
- * area.
- */
-export type Full = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow
 
 /** The folder to which a task writes its results. Its size is limited. */
 export interface ResultArea {

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import type { Nightshift } from './client/nightshift.ts'
+import type { JobClient } from './client/jobs-api.ts'
 import { tryRealpath, tryStat } from '../fs/entries.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { type MapParameters, MapParametersSchema } from '../model/map.ts'
@@ -49,7 +49,7 @@ export interface MapSummary {
 const MAX_OUTPUT_BYTES = 64 * 1024 ** 2
 
 /** See `Nightshift.map`. */
-export async function map(client: Nightshift, request: MapRequest): Promise<MapSummary> {
+export async function map(client: JobClient, request: MapRequest): Promise<MapSummary> {
   const { signal, onResult, onWaiting, ...parameters } = request
   const invalid = Value.Errors(MapParametersSchema, parameters).First()
   if (invalid !== undefined)

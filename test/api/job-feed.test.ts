@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { JobFeed } from '../../src/server/api/job-feed.ts'
 import type { RunningTask } from '../../src/coordinator/access/jobs.ts'
-import type { User } from '../../src/server/service/people.ts'
+import type { User } from '../../src/server/service/records.ts'
 import type { Service } from '../../src/server/service/service.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { LiveFeed } from '../../src/server/api/live-feed.ts'
 import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-access.ts'
-import type { User } from '../../src/server/service/people.ts'
+import type { User } from '../../src/server/service/records.ts'
 import type { Service } from '../../src/server/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 

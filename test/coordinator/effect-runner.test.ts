@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import type { Turn } from '../../src/coordinator/turn.ts'
-import type { RemoteStore } from '../../src/data/sources/remote-stores.ts'
+import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { isKept } from '../support/memory.ts'
 import { Bench } from './support.ts'
 

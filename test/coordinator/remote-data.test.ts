@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { deliverOutputs, fetchInput } from '../../src/coordinator/io/remote-data.ts'
 import { OUTPUTS } from '../../src/coordinator/tables.ts'
 import { type Bucket, bucketStore } from '../../src/data/sources/bucket.ts'
-import type { RemoteStore } from '../../src/data/sources/remote-stores.ts'
+import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { heapBytes } from '../support/memory.ts'
 import { Bench } from './support.ts'
 

@@ -5,7 +5,7 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { Tickets } from '../../src/network/limits/entrance.ts'
+import { Tickets } from '../../src/network/libp2p/entrance.ts'
 import { createNetworkKey } from '../../src/network/network-key.ts'
 import { startNode, tempDir, type TestNode, until } from './support/nodes.ts'
 

@@ -6,7 +6,8 @@ import { gzipSync } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
 import { placeOf } from '../../src/data/sources/locations.ts'
-import { openRemoteStore, readRemoteFile, type RemoteFile } from '../../src/data/sources/remote-stores.ts'
+import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
+import type { RemoteFile } from '../../src/data/sources/store-types.ts'
 import { startService } from './service.ts'
 
 /** The one file of a service that answers so when it is asked for the content. */

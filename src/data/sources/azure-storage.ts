@@ -5,7 +5,7 @@ import { azureLogin } from './azure-login.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
-import type { RemoteStore } from './remote-stores.ts'
+import type { RemoteStore } from './store-types.ts'
 
 type AzurePlace = Extract<Place, { readonly kind: 'azure' }>
 

@@ -4,7 +4,7 @@ import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 import { Breaks } from '../../util/breaks.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { nameOfPlace, type Place } from './locations.ts'
-import type { RemoteFile, RemoteStore } from './remote-stores.ts'
+import type { RemoteFile, RemoteStore } from './store-types.ts'
 
 export interface StoredObject {
   readonly key: string

@@ -17,7 +17,7 @@ import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, ownEndpoint } from './network-guard.ts'
-import type { RemoteStore } from './remote-stores.ts'
+import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 
 type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>

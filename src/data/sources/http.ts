@@ -3,7 +3,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { nameOfPlace, type Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
-import type { RemoteStore } from './remote-stores.ts'
+import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 
 type HttpPlace = Extract<Place, { readonly kind: 'http' }>

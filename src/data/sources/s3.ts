@@ -19,7 +19,7 @@ import { expectManyListeners } from '../../util/deadline.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, SILENCE_MS } from './network-guard.ts'
-import type { RemoteStore } from './remote-stores.ts'
+import type { RemoteStore } from './store-types.ts'
 
 type S3Place = Extract<Place, { readonly kind: 's3' }>
 type Command = Parameters<S3Client['send']>[0]

@@ -1,4 +1,4 @@
-import type { Json } from './format-1.ts'
+import type { Json } from './records.ts'
 
 /** States and reason codes. */
 const RENAMED_CODES: Readonly<Record<string, string>> = {

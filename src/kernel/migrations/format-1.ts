@@ -2,10 +2,7 @@
 // Signed documents stay as they are: see protocol/format-1-signatures.ts.
 import type { Write } from '../../model/services.ts'
 import { upgradeChunk, upgradeIncident, upgradeJob, upgradeSpec } from './format-1-jobs.ts'
-import type { RecordSource } from './formats.ts'
-
-/** A parsed record. Conversions declare only the fields that they look into. */
-export type Json = Readonly<Record<string, unknown>>
+import type { RecordSource, Json } from './records.ts'
 
 export const FORMAT_1_INCARNATION = 'coordinator/incarnation'
 

@@ -1,6 +1,7 @@
-import type { Store, Write } from '../../model/services.ts'
+import type { Write } from '../../model/services.ts'
 import { stored } from '../stored.ts'
 import { isFormat1, upgradeFormat1 } from './format-1.ts'
+import type { RecordSource } from './records.ts'
 
 /** The format that this version writes. Raise it in every release whose data the previous one would misread. */
 export const DATA_FORMAT = 3
@@ -9,8 +10,6 @@ export const DATA_FORMAT = 3
 export const FORMAT = stored('format').value<number>()
 /** Set while records of two formats are mixed. The backup is complete by then, and must not be replaced. */
 export const MIGRATING = stored('migrating').value<true>()
-
-export type RecordSource = Pick<Store, 'get' | 'range'>
 export const ALL_KEYS = { gte: '0', lt: '\u{10ffff}' } as const
 
 /**

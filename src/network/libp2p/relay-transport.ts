@@ -2,7 +2,7 @@ import { circuitRelayTransport, type CircuitRelayTransportComponents } from '@li
 import type { Connection, PeerId, StreamHandler, Transport } from '@libp2p/interface'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { isRelayed } from '../addresses.ts'
-import { isToldDial } from '../limits/dial-policy.ts'
+import { isToldDial } from './dial-queue.ts'
 import { type OnNotRenewed, RelayPlace } from './relay-place.ts'
 import { RELAY_LIMITS } from './relay-server.ts'
 

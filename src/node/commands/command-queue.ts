@@ -10,7 +10,8 @@ import { readStdin } from '../../runtime/commands/tree.ts'
 import { gpuSelection } from '../../runtime/gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../runtime/gpus/pool.ts'
 import type { CommandResult } from '../../model/command.ts'
-import { type Isolation, LEAST_MEMORY_MIB } from '../../model/task.ts'
+import { LEAST_MEMORY_MIB } from '../../model/task.ts'
+import type { Isolation } from '../../model/machine.ts'
 import {
   type Assignment,
   type SchedulingMessage,

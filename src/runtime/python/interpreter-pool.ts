@@ -1,8 +1,12 @@
 import { errorMessage } from '../../model/errors.ts'
-import { type RunnerIsolation, sandboxCommand, type SandboxCommand } from '../sandbox/isolation.ts'
+import {
+  type RunnerIsolation,
+  sandboxCommand,
+  type SandboxCommand,
+  type SandboxedOptions
+} from '../sandbox/isolation.ts'
 import { type RunnerProcess, startRunner } from '../sandbox/runner-process.ts'
 import { ensureSnapshot } from './memory-snapshot.ts'
-import type { PythonExecutorOptions } from './python-executor.ts'
 
 /** Heap of the runner's own JavaScript. Python objects and a task's files are outside it. */
 const HEAP_MIB = 160
@@ -132,4 +136,11 @@ export class InterpreterPool {
     )
     return started
   }
+}
+
+export interface PythonExecutorOptions extends SandboxedOptions {
+  /** folder of the interpreter's memory snapshot, which is kept between starts; nodes may share it */
+  readonly cacheDir: string
+  /** interpreters kept ready; default `slots` */
+  readonly ready?: number
 }

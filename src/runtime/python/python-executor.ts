@@ -2,7 +2,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { FRAME } from '../runner/messages.ts'
-import { detectIsolation, type RunnerIsolation, type SandboxedOptions } from '../sandbox/isolation.ts'
+import { detectIsolation, type RunnerIsolation } from '../sandbox/isolation.ts'
 import { taskMessage } from '../sandbox/runner-frames.ts'
 import type { RunnerProcess } from '../sandbox/runner-process.ts'
 import { TaskSession } from '../sandbox/task-session.ts'
@@ -10,19 +10,12 @@ import { inMemory, selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
 import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
-import { type InterpreterPool, openInterpreterPool } from './interpreter-pool.ts'
+import { type InterpreterPool, openInterpreterPool, type PythonExecutorOptions } from './interpreter-pool.ts'
 
 /** Resident memory of an interpreter beside the memory that its task may use. */
 const OVERHEAD_BYTES = 384 * 1024 * 1024
 /** Interpreters that a task may lose before it fails. */
 const MAX_INTERPRETERS = 4
-
-export interface PythonExecutorOptions extends SandboxedOptions {
-  /** folder of the interpreter's memory snapshot, which is kept between starts; nodes may share it */
-  readonly cacheDir: string
-  /** interpreters kept ready; default `slots` */
-  readonly ready?: number
-}
 
 /**
  * Runs `python-wasm` blocks: plain Python in CPython compiled to WebAssembly. Each task has a fresh interpreter in a

@@ -11,14 +11,14 @@ import { ledByLink } from '../../fs/folder-files.ts'
 import { checkHardLinks } from '../../fs/hard-links.ts'
 import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../fs/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
-import type { Nightshift } from './nightshift.ts'
+import type { JobClient } from './jobs-api.ts'
 
 /** A job that runs, or has run. It can be followed over breaks of the connection and restarts of the coordinator. */
 export class JobHandle {
   readonly id: string
-  readonly #nightshift: Nightshift
+  readonly #nightshift: JobClient
 
-  constructor(nightshift: Nightshift, id: string) {
+  constructor(nightshift: JobClient, id: string) {
     this.#nightshift = nightshift
     this.id = id
   }
@@ -73,9 +73,9 @@ export class ResultFile {
   readonly name: string
   readonly size: number
   readonly sha256: string
-  readonly #nightshift: Nightshift
+  readonly #nightshift: JobClient
 
-  constructor(nightshift: Nightshift, { path, size, sha256 }: FileRef) {
+  constructor(nightshift: JobClient, { path, size, sha256 }: FileRef) {
     this.#nightshift = nightshift
     this.name = path
     this.size = size

@@ -3,7 +3,7 @@ import { delimiter, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { askLasting, type Following, followItems } from '../client/follow.ts'
-import type { Nightshift } from '../client/nightshift.ts'
+import type { JobClient } from '../client/jobs-api.ts'
 import { containsPath, stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
@@ -38,12 +38,12 @@ export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
   readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
-  readonly #following: Following<Nightshift>
+  readonly #following: Following<JobClient>
   readonly #shell: string
   readonly #directExec: ReturnType<typeof directExec>
   readonly #baseFiles: readonly string[]
   readonly #decoders = new Map<number, Map<string, StringDecoder>>()
-  #client: Nightshift
+  #client: JobClient
   #job: Wire.CreatedCommandJob = { id: '', blobDir: '' }
   #unsent: PlannedTask<C>[] = []
   /** bytes of each submitted command that has no result yet, by seq */
@@ -53,7 +53,7 @@ export class CommandJob<C extends FilledCommand> {
   #isDraining = false
 
   constructor(
-    client: Nightshift,
+    client: JobClient,
     request: CommandRequest<C>,
     session: CommandSession<C>,
     tasks: readonly PlannedTask<C>[]
@@ -62,7 +62,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#request = request
     this.#session = session
     this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
-    const connect = async (): Promise<Nightshift> => (this.#client = await client.reconnect())
+    const connect = async (): Promise<JobClient> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
     const searched = ((request.env ?? process.env)['PATH'] ?? '').split(delimiter)
     this.#directExec = directExec(request.env ?? process.env)
@@ -317,7 +317,7 @@ export class CommandJob<C extends FilledCommand> {
   /** Looks for the coordinator again only after a failure: that costs more than the request. */
   async #post<T>(path: string, body: unknown): Promise<T> {
     const known = [this.#client]
-    const connect = async (): Promise<Nightshift> => known.pop() ?? (await this.#following.connect())
+    const connect = async (): Promise<JobClient> => known.pop() ?? (await this.#following.connect())
     const { signal } = this.#session
     return await askLasting({ ...this.#following, connect }, async client => client.within(signal).post<T>(path, body))
   }

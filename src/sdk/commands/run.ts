@@ -1,4 +1,4 @@
-import type { Nightshift } from '../client/nightshift.ts'
+import type { JobClient } from '../client/jobs-api.ts'
 import { backupRemovals } from '../../fs/operations.ts'
 import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
@@ -28,7 +28,7 @@ import type {
  * @throws NS_E_USAGE where `inPlace` is not possible
  */
 export async function commandMode(
-  client: Nightshift | undefined,
+  client: JobClient | undefined,
   { image, trust = 'private', inPlace, isolated }: Pick<CommandRunOptions, 'image' | 'trust' | 'inPlace' | 'isolated'>
 ): Promise<CommandMode> {
   const wantsView = isolated !== true && image === undefined && trust === 'private'
@@ -40,7 +40,7 @@ export async function commandMode(
   })
 }
 
-async function takesCommandJobs(client: Nightshift): Promise<boolean> {
+async function takesCommandJobs(client: JobClient): Promise<boolean> {
   if (client.isElsewhere) return false
   try {
     const { machines, unsupported } = await client.get<CommandCapacity>('/v1/computing/commands/capacity')
@@ -101,7 +101,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   }
 
   /** Runs the pending commands and commits what they change. Call it once. */
-  async run(client: Nightshift, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
+  async run(client: JobClient, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
     if (client.isElsewhere && !mayGoToOthers(this.#request)) await checkSentFiles(this.#request, true)
     const committer = await this.#newCommitter()
     const session = new CommandSession(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
@@ -193,7 +193,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     for (const task of tasks) this.#list.refresh(task)
   }
 
-  async #execute(client: Nightshift, session: CommandSession<C>): Promise<void> {
+  async #execute(client: JobClient, session: CommandSession<C>): Promise<void> {
     const tasks = this.#tasks('run', 'continue')
     if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'

@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream'
 import type { ApiClient } from '../client/api-client.ts'
-import type { JobRequest } from '../client/nightshift.ts'
+import type { JobRequest } from '../client/jobs-api.ts'
 import { uploadBlock } from '../client/uploads.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import { isRemote } from '../../model/address.ts'

@@ -1,6 +1,7 @@
 import { basename, join } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
-import type { JobRequest, Nightshift } from '../client/nightshift.ts'
+import type { Nightshift } from '../client/nightshift.ts'
+import type { JobRequest } from '../client/jobs-api.ts'
 import { checkNoLinkToTemplate } from '../client/sent-files.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import type { JsonObject } from '../../data/blocks/json-file.ts'

@@ -1,7 +1,7 @@
 import { basename, join, resolve } from 'node:path'
 import type { ApiClient } from '../client/api-client.ts'
 import { requireIsolation } from '../client/isolation.ts'
-import type { JobRequest } from '../client/nightshift.ts'
+import type { JobRequest } from '../client/jobs-api.ts'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'

@@ -5,7 +5,7 @@ import { asBuffer, type Bytes, badInput } from '../../data/engines/input/streams
 import { columnNames, openTextTable, tableRows } from '../../data/engines/input/table.ts'
 import { decodeUtf8 } from '../../data/engines/input/text.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import type { InputOptions } from './inputs.ts'
+import type { InputOptions } from './input-options.ts'
 import { MAX_INPUTS, MAX_LIST_BYTES, tooLong, tooManyInputs } from './limits.ts'
 
 type Records = readonly (readonly string[])[]

@@ -2,6 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { MAX_INPUTS, tooManyInputs } from './limits.ts'
 import { userRegExp } from './modifiers.ts'
 import type { Value } from './replacement.ts'
+import type { InputOptions } from './input-options.ts'
 
 /** Where values come from. A linked source is paired with the one before it. The file `-` is standard input. */
 export type InputSource =
@@ -10,30 +11,6 @@ export type InputSource =
   | { readonly kind: 'lines'; readonly file: string; readonly isLinked?: boolean; readonly skipsEmpty?: boolean }
   | { readonly kind: 'rows'; readonly file: string }
   | { readonly kind: 'axis'; readonly name: string; readonly values: readonly string[] }
-
-/** How sources are read and combined. The names are those of GNU parallel's options. */
-export interface InputOptions {
-  /** regular expression between columns */
-  readonly colsep?: string | undefined
-  /** lines are CSV records */
-  readonly csv?: boolean | undefined
-  /** the first line or value names the columns */
-  readonly header?: boolean | undefined
-  readonly skipFirstLine?: boolean | undefined
-  /** ends a line; default: newline */
-  readonly delimiter?: string | undefined
-  /** sides of a value to strip of whitespace: `n`, `l`, `r` or `lr`; default: `lr` with `colsep`, else `n` */
-  readonly trim?: string | undefined
-  /** false skips input that is only whitespace */
-  readonly runIfEmpty?: boolean | undefined
-  /** pairs all sources, repeating the shorter ones */
-  readonly link?: boolean | undefined
-  readonly stdin?: AsyncIterable<Uint8Array> | undefined
-  /** told of lines that were skipped */
-  readonly warn?: ((text: string) => void) | undefined
-  /** what the files of sources are relative to */
-  readonly cwd: string
-}
 
 /** One combination of values. */
 export interface Row {

@@ -1,6 +1,6 @@
 import type { RunningTask } from '../../coordinator/access/jobs.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { User } from '../service/people.ts'
+import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import type { FeedFormat } from './lasting-answer.ts'
 import { Rounds } from './rounds.ts'

@@ -1,6 +1,6 @@
 import type { ChunkWatch } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { User } from '../service/people.ts'
+import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import { jobNews } from './routes/job-shapes.ts'
 import { Rounds } from './rounds.ts'

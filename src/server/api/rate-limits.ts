@@ -1,7 +1,7 @@
 import type { RateLimitPluginOptions } from '@fastify/rate-limit'
 import type { TObject } from '@sinclair/typebox'
 import type { FastifyRequest } from 'fastify'
-import type { User } from '../service/people.ts'
+import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import { fileLinks, type Signed } from './routes/links.ts'
 import { credentialOf, isOpenFile, isSameToken } from './server.ts'

@@ -14,19 +14,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Clock, Store } from '../../model/services.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import type { ContentRights } from './content-rights.ts'
-import { OWNER, type User } from './people.ts'
+import { OWNER } from './people.ts'
+import type { User, Ownership } from './records.ts'
 import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
-
-/** Whose a pushed block is, and who else may use it. */
-export interface Ownership {
-  /** the id of a user */
-  readonly owner: string
-  readonly isPublic: boolean
-  readonly createdAt: number
-  readonly updatedAt: number
-  /** of the block that this was said of; absent for one that was registered without the catalog */
-  readonly hash?: string
-}
 
 export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
 

@@ -2,7 +2,7 @@ import type { ContentAccess } from '../../coordinator/access/content.ts'
 import { isAmong } from '../../coordinator/io/content/user-content.ts'
 import type { Block } from '../../model/block.ts'
 import type { BlobRef } from '../../model/services.ts'
-import type { User } from './people.ts'
+import type { User } from './records.ts'
 
 /**
  * A hash gives no right to content: an app can tell its author the hashes of what others give it. A member has what

@@ -5,29 +5,7 @@ import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import { COUPONS, EXCHANGE_RATE } from './tables.ts'
-
-/** ByteChips for the first user who shows its code. The code itself is not stored. */
-export interface Coupon {
-  /** the beginning of the code, by which its maker knows it */
-  readonly id: string
-  readonly hash: string
-  /** ByteChips */
-  readonly amount: string
-  readonly createdAt: number
-  readonly expiresAt?: number
-  readonly redeemedBy?: string
-  readonly redeemedAt?: number
-  /** the ledger has booked it */
-  readonly isPaid?: true
-}
-
-/** What the operator takes for a ByteChip. */
-export interface ExchangeRate {
-  /** such as USD */
-  readonly currency: string
-  /** price of one ByteChip */
-  readonly price: number
-}
+import type { Coupon, ExchangeRate } from './records.ts'
 
 const ID_CHARS = 8
 /** letters and digits that look different from each other */

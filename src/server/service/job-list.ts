@@ -5,7 +5,8 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import { type Order, type OrderedJob, orderOf, orderOfCommands } from './stored-order.ts'
-import { OWNER, type User } from './people.ts'
+import { OWNER } from './people.ts'
+import type { User } from './records.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
 
 /** Longest job as text, without its list of files: more could not run, and each answer about the job has all of it. */

@@ -5,34 +5,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import type { ServiceKey } from './service-key.ts'
 import { API_KEYS, ENDED_TOKENS, USERS } from './tables.ts'
-
-type Role = 'admin' | 'member'
-
-/** A person, or a program, that may use this coordinator. */
-export interface User {
-  /** also names the account in the ledger */
-  readonly id: string
-  readonly name: string
-  readonly email: string
-  readonly role: Role
-  readonly createdAt: number
-  /** when they last asked for an access token */
-  readonly lastLogin?: number
-  readonly disabled?: true
-  /** what users say of themselves: names, company, address */
-  readonly profile?: Readonly<Record<string, unknown>>
-}
-
-/** A key that a program shows. Only its hash is stored; the key has 256 bits of chance, so a fast hash is enough. */
-export interface ApiKey {
-  readonly id: string
-  readonly name: string
-  readonly userId: string
-  readonly hash: string
-  readonly issuedAt: number
-  readonly expiresAt?: number
-  readonly revoked?: true
-}
+import type { User, ApiKey } from './records.ts'
 
 /** The owner of the coordinator. Commands on its machine speak for this user. */
 export const OWNER = 'local'

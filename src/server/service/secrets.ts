@@ -6,28 +6,10 @@ import type { Login } from '../../data/sources/locations.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import type { ServiceKey } from './service-key.ts'
 import { SECRETS } from './tables.ts'
+import type { Secret, StoredSecret } from './records.ts'
 
 /** Kinds of secrets; `s3` is the older name of `aws`. */
 export const SECRET_TYPES = ['aws', 's3', 'gcp', 'gcs', 'storj', 'azure', 'http', 'other'] as const
-
-/** What may be told of a secret. */
-export interface Secret {
-  /** chosen by its user */
-  readonly id: string
-  readonly name: string
-  readonly secretType: string
-  readonly accessKey: string
-  readonly params: Readonly<Record<string, string>>
-  readonly expiresAt?: number
-  readonly createdAt: number
-}
-
-export interface StoredSecret extends Secret {
-  /** the secret key, encrypted */
-  readonly sealed: string
-  /** the session token of temporary keys, encrypted */
-  readonly sealedToken?: string
-}
 
 const MAX_SECRETS = 100
 /** Of one secret without its secret key: each request for one reads all of its user. */

@@ -2,18 +2,7 @@ import { createHash, timingSafeEqual } from 'node:crypto'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import { SESSIONS } from './tables.ts'
-
-/** A browser that is signed in. Of its two secrets only hashes are kept. */
-export interface Session {
-  /** hash of the secret in its cookie */
-  readonly id: string
-  /** hash of the secret that the page keeps */
-  readonly proof: string
-  readonly userId: string
-  /** the API key it signed in with, whose end is also its own */
-  readonly keyId?: string
-  readonly endsAt: number
-}
+import type { Session } from './records.ts'
 
 interface Link {
   readonly userId: string

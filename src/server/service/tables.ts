@@ -1,13 +1,18 @@
 import { stored } from '../../kernel/stored.ts'
-import type { Coupon, ExchangeRate } from './coupons.ts'
-import type { Ownership } from './catalog.ts'
-import type { CommandJobRecord } from './commands/job-recorder.ts'
-import type { ApiKey, User } from './people.ts'
-import type { StoredSecret } from './secrets.ts'
-import type { Session } from './sessions.ts'
-import type { StoredTemplate } from './templates.ts'
+import type {
+  ApiKey,
+  User,
+  Coupon,
+  ExchangeRate,
+  Ownership,
+  StoredSecret,
+  Session,
+  StoredTemplate,
+  Delivery,
+  StoredWebhook,
+  CommandJobRecord
+} from './records.ts'
 import type { Order } from './stored-order.ts'
-import type { Delivery, StoredWebhook } from './webhooks.ts'
 
 // what the service for people keeps in the coordinator's database, beside the coordinator's own tables
 

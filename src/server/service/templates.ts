@@ -9,18 +9,7 @@ import type { Orderings } from './sorting.ts'
 import { OWNER } from './people.ts'
 import type { Places } from './places.ts'
 import { TEMPLATES } from './tables.ts'
-
-export interface StoredTemplate extends Template {
-  /** the id of its user */
-  readonly owner: string
-  readonly isPublic: boolean
-  /** the name of the block in whose folder it was; none where its user stored it */
-  readonly cameWith?: string
-  /** says nothing while it is private */
-  readonly publicSince: number
-  readonly createdAt: number
-  readonly updatedAt: number
-}
+import type { StoredTemplate } from './records.ts'
 
 /** What lists of templates can be ordered by. */
 export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {

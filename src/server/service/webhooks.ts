@@ -12,38 +12,7 @@ import type { Logger } from '../../util/logger.ts'
 import { backoff } from '../../util/backoff.ts'
 import type { ServiceKey } from './service-key.ts'
 import { DELIVERIES, TOLD_STATES, WEBHOOKS } from './tables.ts'
-
-/** What a webhook can be told of. */
-export const WEBHOOK_EVENTS = ['job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted'] as const
-export type WebhookEvent = (typeof WEBHOOK_EVENTS)[number]
-
-/** An address of a user that hears of their jobs. */
-export interface Webhook {
-  readonly id: string
-  readonly userId: string
-  readonly url: string
-  readonly events: readonly WebhookEvent[]
-  readonly createdAt: number
-  /** why the last message did not arrive; absent when it did */
-  readonly lastError?: string
-}
-
-export interface StoredWebhook extends Webhook {
-  /** what its messages are signed with, encrypted */
-  readonly sealed: string
-}
-
-/** A message that has not arrived yet. */
-export interface Delivery {
-  /** the same at every try, so that a receiver can tell repetitions */
-  readonly id: string
-  readonly webhookId: string
-  readonly seq: number
-  readonly body: string
-  readonly madeAt: number
-  readonly failures: number
-  readonly nextAt: number
-}
+import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
 
 const MAX_PER_USER = 20
 /** Messages that wait for one webhook, and their characters: a user can make the error of a job long. */

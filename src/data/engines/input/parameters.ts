@@ -1,5 +1,5 @@
 import type { Warn } from '../warnings.ts'
-import type { TableOptions } from './table.ts'
+import type { TableOptions } from './table-options.ts'
 
 // Engine parameters that override what the input layer detects.
 

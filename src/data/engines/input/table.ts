@@ -1,16 +1,12 @@
 import { skipBytes } from '../../../util/skip-bytes.ts'
 import { splitFields } from './fields.ts'
 import { delimiterOf } from './file-names.ts'
-import { detectLayout, type HeaderOptions, type Layout } from './header.ts'
+import { detectLayout, type Layout } from './header.ts'
 import { isBlank, type RecordBlock, recordsOf, tableBlocks } from './records.ts'
 import { type Bytes, peek, badInput } from './streams.ts'
 import type { Warn } from '../warnings.ts'
-import { bomLength, decodeUtf8, openText, type TextOptions } from './text.ts'
-
-export interface TableOptions extends TextOptions, HeaderOptions {
-  /** name or number (from 1) of a workbook's sheet; the first with data if not given */
-  readonly sheet?: string | number | undefined
-}
+import { bomLength, decodeUtf8, openText } from './text.ts'
+import type { TableOptions } from './table-options.ts'
 
 /** An open CSV, TSV or xlsx file. Either iterate over `blocks` or call `close`. */
 export interface TextTable extends Layout {

@@ -6,7 +6,7 @@ import yauzl from 'yauzl'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { findColumn, joinFields } from './fields.ts'
 import { type Bytes, peek, badInput } from './streams.ts'
-import type { TableOptions } from './table.ts'
+import type { TableOptions } from './table-options.ts'
 
 /** A workbook is read into memory, so its size is limited, packed and unpacked. */
 const MAX_WORKBOOK_MIB = 256

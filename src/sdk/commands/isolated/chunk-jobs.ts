@@ -3,7 +3,7 @@ import { dirname } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
 import { askLasting, type Following, followLogs } from '../../client/follow.ts'
-import type { Nightshift } from '../../client/nightshift.ts'
+import type { JobClient } from '../../client/jobs-api.ts'
 import { checkNoLink } from '../../client/sent-files.ts'
 import { uploadBlock } from '../../client/uploads.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
@@ -48,11 +48,11 @@ export class ChunkJobs<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
   readonly #cluster: Cluster
-  readonly #following: Following<Nightshift>
+  readonly #following: Following<JobClient>
   readonly #collector: Collector<C>
   readonly #running = new Set<string>()
 
-  private constructor(client: Nightshift, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
+  private constructor(client: JobClient, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
     this.#request = request
     this.#session = session
     this.#cluster = cluster
@@ -61,7 +61,7 @@ export class ChunkJobs<C extends FilledCommand> {
   }
 
   static async open<C extends FilledCommand>(
-    client: Nightshift,
+    client: JobClient,
     request: CommandRequest<C>,
     session: CommandSession<C>
   ) {

@@ -1,7 +1,7 @@
 import pLimit from 'p-limit'
 import { AnswerRoom, LIST_BYTES } from '../../client/answer-room.ts'
 import { type Following, followItems, followJob } from '../../client/follow.ts'
-import type { Nightshift } from '../../client/nightshift.ts'
+import type { JobClient } from '../../client/jobs-api.ts'
 import type { ChunkResult } from '../../../model/block.ts'
 import { type FileRef, resultHash } from '../../../model/files.ts'
 import type { JobView } from '../../../model/job.ts'
@@ -30,7 +30,7 @@ export function hasHash({ files }: ChunkResult, hash: string | undefined): boole
  */
 export async function followChunks(
   { job: id, chunks, byOthers }: RecordedJob,
-  following: Following<Nightshift>,
+  following: Following<JobClient>,
   onChunk: OnChunk,
   onChange: (job: JobView) => void
 ): Promise<JobView> {

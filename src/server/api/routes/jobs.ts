@@ -8,7 +8,7 @@ import { listText } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../../model/block.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
-import type { User } from '../../service/people.ts'
+import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import {

@@ -1,7 +1,7 @@
 import type { FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
-import type { User } from '../../service/people.ts'
+import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 
 /** How long a link to upload or to download works, milliseconds. */

@@ -1,5 +1,5 @@
 import { Type } from '@sinclair/typebox'
-import type { User } from '../../service/people.ts'
+import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { readBlock } from '../../../data/blocks/block-folder.ts'
-import type { User } from '../../service/people.ts'
+import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { PROGRAM_FOLDER } from '../../../util/program-files.ts'
 import { withFilesStored } from './blocks.ts'

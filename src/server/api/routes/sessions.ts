@@ -2,7 +2,8 @@ import { Type } from '@sinclair/typebox'
 import { parseCookie, stringifySetCookie } from 'cookie'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../../model/errors.ts'
-import type { Session, Sessions } from '../../service/sessions.ts'
+import type { Sessions } from '../../service/sessions.ts'
+import type { Session } from '../../service/records.ts'
 import { DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
 
 /** The header with the secret that only the page itself has; other sites cannot send it either. */

@@ -1,5 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { type Webhook, WEBHOOK_EVENTS, type WebhookEvent } from '../../service/webhooks.ts'
+import { type Webhook, WEBHOOK_EVENTS, type WebhookEvent } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
 

@@ -12,7 +12,8 @@ import type { JobView } from '../../../model/job.ts'
 import { removeFile } from '../../../fs/remove-tree.ts'
 import { COMMAND_JOBS } from '../tables.ts'
 import { commandProfile } from './command-profile.ts'
-import { type CommandJobRecord, JobRecorder, type RecordedAttempt } from './job-recorder.ts'
+import { JobRecorder, type RecordedAttempt } from './job-recorder.ts'
+import type { CommandJobRecord } from '../records.ts'
 
 const SAVE_INTERVAL_MS = 5000
 const INTERRUPTED = {

@@ -4,28 +4,11 @@ import type { JobMachine } from '../../../coordinator/commands/placement.ts'
 import { describeFailure, inlineText } from '../../../coordinator/commands/results.ts'
 import type { JobLogs } from '../../../coordinator/io/job-logs.ts'
 import { commandAppName, type CommandEvent, type CommandResources, type CommandResult } from '../../../model/command.ts'
-import type { JobError, JobView } from '../../../model/job.ts'
+import type { JobView } from '../../../model/job.ts'
 import { reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
 import { OWNER } from '../people.ts'
-
-/** All that the database holds of a command job: neither its commands nor its environment. */
-export interface CommandJobRecord {
-  readonly id: string
-  readonly name: string
-  readonly createdAt: number
-  readonly priority: number
-  state: 'RUNNING' | 'COMPLETED' | 'FAILED' | 'CANCELLED'
-  endedAt?: number
-  total: number
-  succeeded: number
-  failed: number
-  attempts: number
-  /** successful attempts, by peer id */
-  succeededOn?: Record<string, number>
-  warnings: readonly string[]
-  error?: JobError
-}
+import type { CommandJobRecord } from '../records.ts'
 
 /** Earlier releases recorded neither start nor limits. */
 export interface RecordedAttempt extends AttemptView {

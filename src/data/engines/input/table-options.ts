@@ -1,0 +1,7 @@
+import type { HeaderOptions } from './header.ts'
+import type { TextOptions } from './text.ts'
+
+export interface TableOptions extends TextOptions, HeaderOptions {
+  /** name or number (from 1) of a workbook's sheet; the first with data if not given */
+  readonly sheet?: string | number | undefined
+}
