@@ -1,9 +1,9 @@
 import { resolve } from 'node:path'
-import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
+import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
 import { present } from '../output.ts'
 import { joinLines } from '../machine-lines.ts'
@@ -99,9 +99,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     allowInnerSources: command.allowInnerSources === true,
     onTurn
   })
-  // A heap that may double before it is swept costs a job of 100,000 chunks hundreds of MiB. Not during the start,
-  // which reads the ledger, and not by --optimize-for-size: that saves 40 MiB more, and takes a fifth of the speed.
-  setFlagsFromString('--heap-growing-percent=30')
+  limitHeapGrowth()
   if (port !== undefined) await keepPort(dataDir, port)
   const { peerId, addresses, apiUrl, remoteApiUrl, apiPortTaken } = node
   reportReady(

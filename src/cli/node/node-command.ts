@@ -2,7 +2,6 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { format } from 'node:util'
-import { setFlagsFromString } from 'node:v8'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../runtime/containers/owner-settings.ts'
 import { pinRuntimes } from '../../runtime/sandbox/runtime.ts'
@@ -13,6 +12,7 @@ import { type Beside, networkKeyFile, type OwnCluster, readOwnCluster } from '..
 import { createLogger, type Logger } from '../../util/logger.ts'
 import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'
+import { limitInlining } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, wholeIn, withOutput } from '../options.ts'
 import { type Format, printResult, say } from '../output.ts'
 
@@ -221,8 +221,7 @@ const EXIT_MS = 10
 
 /** Keeps a node running until it is told to stop, or fails. */
 export async function serveUntilStopped(command: NodeCommand, node: RunningNode): Promise<void> {
-  // V8 counts on idle cores for its compiler, which took a third of a node's time in its first thousands of chunks
-  setFlagsFromString('--max-inlined-bytecode-size-cumulative=200')
+  limitInlining()
   const hurry = new AbortController()
   outliveStrayErrors()
   // a failure recurs in the runtime's self-test, which reports it

@@ -1,6 +1,7 @@
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { encodeBody, frameDecoder } from '../../protocol/codec.ts'
+import { encodeBody } from '../../protocol/codec.ts'
+import { frameDecoder } from '../../protocol/protons-patches.ts'
 import { Frame, type Message } from '../../protocol/control.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { validateMessage } from '../../protocol/validate.ts'
