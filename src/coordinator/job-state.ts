@@ -1,3 +1,4 @@
+import type { RateLimiter } from '../limits/rate.ts'
 import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
 import type { JobChecks, JobError, JobSpec } from '../model/job.ts'
@@ -9,7 +10,6 @@ import type { ChunkState, JobState } from '../model/states.ts'
 import type { AttemptId, Ran } from '../model/task.ts'
 import type { Draw } from '../verification/rules/audit-draw.ts'
 import type { Median } from '../util/median.ts'
-import type { TokenBucket } from '../util/token-bucket.ts'
 import type { Policy } from '../verification/rules/worker-reputation.ts'
 import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
@@ -281,7 +281,7 @@ export interface Job {
   readonly expiries: Map<string, Expiries>
   /** by worker, and by host: see scheduling/leases-in-vain.ts */
   readonly earnedLeases: Map<string, number>
-  readonly unearnedLeases: Map<string, TokenBucket>
+  readonly unearnedLeases: RateLimiter
   /** by host: see task-logs.ts */
   readonly logRoom: Map<string, number>
   /** latest reasons to leave a worker out */

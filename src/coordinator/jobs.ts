@@ -1,10 +1,11 @@
+import { RateLimiter } from '../limits/rate.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly } from '../model/job.ts'
+import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
-import { TokenBucket } from '../util/token-bucket.ts'
 import { policyOf } from '../verification/rules/worker-reputation.ts'
 import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
@@ -42,15 +43,11 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   startJob(turn, job)
 }
 
-/** Jobs that a member may begin. The account of each stays in the ledger, and so in memory, when it is removed. */
-const NEW_JOBS = { everySeconds: 4, atOnce: 20_000 } as const
-
 function countNewJob({ state, now }: Turn, user: string): void {
   if (user === state.config.user) return
-  const { everySeconds, atOnce } = NEW_JOBS
-  const left = state.newJobs.get(user) ?? new TokenBucket(1 / everySeconds, atOnce, now)
-  state.newJobs.set(user, left)
-  if (left.tryTake(now)) return
+  if (state.newJobs.of(user, now).tryTake(now)) return
+  const { perSecond, atOnce } = LIMITS.memberJobRate
+  const everySeconds = 1 / perSecond
   throw new NightshiftError('NS_E_TOO_OFTEN', `a user may begin ${atOnce} jobs, and then one every ${everySeconds} s`, {
     remedy: `wait ${everySeconds} seconds, or send more input with each job`
   })
@@ -235,7 +232,7 @@ export function newJob(record: JobRecord): Job {
     deliveredAt: new BoundedMap(MOST_HOSTS),
     expiries: new BoundedMap(MOST_EXPIRIES),
     earnedLeases: new BoundedMap(MOST_EXPIRIES),
-    unearnedLeases: new BoundedMap(MOST_HOSTS),
+    unearnedLeases: new RateLimiter(LIMITS.unearnedLeaseRate, MOST_HOSTS),
     logRoom: new BoundedMap(MOST_HOSTS),
     extraAwards: new Map(),
     explanations: new Map(),

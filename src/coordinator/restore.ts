@@ -3,7 +3,9 @@ import { MINT, userAccount } from '../billing/ledger/accounts.ts'
 import { DelayedMessages } from '../kernel/turn.ts'
 import type { Ledger } from '../billing/ledger/ledger.ts'
 import { loadLedger } from '../billing/ledger/stored-ledger.ts'
+import { RateLimiter } from '../limits/rate.ts'
 import { JobQueue } from '../market/job-queue.ts'
+import { LIMITS } from '../model/limits.ts'
 import { reason } from '../model/reasons.ts'
 import type { Signer, Store } from '../model/services.ts'
 import { jobEnded } from '../model/states.ts'
@@ -137,7 +139,7 @@ export function freshState(
     adoptedFrom: new Set(),
     jobs: new Map(),
     openJobs: new Set(),
-    newJobs: new Map(),
+    newJobs: new RateLimiter(LIMITS.memberJobRate, Infinity),
     leftovers: new Map(),
     tidiedAt: 0,
     workers: new Map(),

@@ -1,3 +1,4 @@
+import type { RateLimiter } from '../limits/rate.ts'
 import type { CoordinatorExtension } from './extension.ts'
 import type { DelayedMessages } from '../kernel/turn.ts'
 import type { Incarnation } from '../billing/ledger/incarnation.ts'
@@ -11,7 +12,6 @@ import type { Gpu, OfferView } from '../model/machine.ts'
 import type { LoadSample } from '../model/machine-load.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { Signer } from '../model/services.ts'
-import type { TokenBucket } from '../util/token-bucket.ts'
 import type { Evidence } from '../verification/rules/evidence.ts'
 import type { WorkerReputation } from '../verification/rules/worker-reputation.ts'
 import type { InFlight } from './in-flight.ts'
@@ -134,7 +134,7 @@ export interface CoordinatorState {
   /** those of them that have not ended: thousands may be kept that have */
   readonly openJobs: Set<Job>
   /** by member: how many jobs they may still begin */
-  readonly newJobs: Map<string, TokenBucket>
+  readonly newJobs: RateLimiter
   /** see scheduling/leftovers.ts */
   readonly leftovers: Map<string, number>
   /** when content that nothing needs was last looked for */

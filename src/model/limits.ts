@@ -28,6 +28,8 @@ export const LIMITS = {
   tools: 64,
   /** all secrets of one app; a system takes less than 128 KiB in one variable */
   secretBytes: 96 * 1024,
+  memberJobRate: { perSecond: 1 / 4, atOnce: 20_000 },
+  unearnedLeaseRate: { perSecond: 0.1, atOnce: 4096 },
   chunksPerJob: 1_000_000,
   /** in the input of a sandbox, and in the output of a job: each takes room, and a few names can have millions */
   folders: 1_000_000,

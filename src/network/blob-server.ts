@@ -1,5 +1,6 @@
 import { open } from 'node:fs/promises'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import { Limiter, type ReleaseReservation } from '../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobStore } from '../model/services.ts'
@@ -49,7 +50,7 @@ interface BlobServerInit {
 export class BlobServer {
   readonly #init: BlobServerInit
   readonly #stop = new AbortController()
-  readonly #memory = new ReadAheadMemory()
+  readonly #memory = new Limiter(READ_AHEAD_BYTES)
   /** behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes */
   readonly #rates: { readonly ofNamed: HostRates; readonly ofStrangers: HostRates }
   /** of all streams: with a turn for each, those of one host would keep all else waiting for most of a second */
@@ -182,22 +183,6 @@ const SEND_BYTES = 64 * 1024 - 64
 /** Memory for reading ahead, of all streams together. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024
 
-/** Lets some streams read large blocks ahead; the others make do with small ones, however many peers ask. */
-class ReadAheadMemory {
-  #left = READ_AHEAD_BYTES
-
-  /** The size of the two blocks that a stream may use. */
-  take(): number {
-    if (this.#left < 2 * READ_BYTES) return SEND_BYTES
-    this.#left -= 2 * READ_BYTES
-    return READ_BYTES
-  }
-
-  giveBack(blockBytes: number): void {
-    if (blockBytes === READ_BYTES) this.#left += 2 * READ_BYTES
-  }
-}
-
 interface Block {
   readonly buffer: Buffer
   start: number
@@ -210,7 +195,8 @@ interface Block {
  */
 class BlobCursor {
   readonly #blobs: BlobStore
-  readonly #memory: ReadAheadMemory
+  readonly #memory: Limiter
+  #releaseMemory: ReleaseReservation | undefined
   #blockBytes = 0
   #sha256 = ''
   #size = 0
@@ -221,7 +207,7 @@ class BlobCursor {
   #ahead: Promise<Block> | undefined
   #readAt = 0
 
-  constructor(blobs: BlobStore, memory: ReadAheadMemory) {
+  constructor(blobs: BlobStore, memory: Limiter) {
     this.#blobs = blobs
     this.#memory = memory
   }
@@ -255,7 +241,9 @@ class BlobCursor {
     if (content instanceof Uint8Array) this.#small = content
     else {
       this.#path = content.hostPath
-      this.#blockBytes = this.#memory.take()
+      // Without a reservation the stream falls back to small blocks.
+      this.#releaseMemory = this.#memory.tryReserve(undefined, 2 * READ_BYTES)
+      this.#blockBytes = this.#releaseMemory === undefined ? SEND_BYTES : READ_BYTES
     }
     this.#sha256 = sha256
     this.#size = size
@@ -314,7 +302,7 @@ class BlobCursor {
     this.#ahead = undefined
     this.#sha256 = ''
     await reading?.catch(() => undefined)
-    this.#memory.giveBack(this.#blockBytes)
+    this.#releaseMemory?.()
     this.#blockBytes = 0
   }
 }

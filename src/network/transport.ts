@@ -1,3 +1,4 @@
+import { Limiter } from '../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'
@@ -5,7 +6,6 @@ import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { NUMBER_HASHES, numberHashesAreKnown } from '../util/number-hashes.ts'
-import { Turns } from '../util/waiting-line.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
@@ -154,7 +154,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   })
 
   let frames = 0
-  const newLimits = () => ({ rates: new HostRates(STRANGERS_RATE), turns: new Turns() })
+  const newLimits = () => ({ rates: new HostRates(STRANGERS_RATE), turns: new Limiter(1) })
   const [ofKnown, ofStrangers] = [newLimits(), newLimits()]
   // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
   const limitsOf = (peer: string) => (isKnown(peer) || dialer.isTold(peer) ? ofKnown : ofStrangers)

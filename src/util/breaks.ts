@@ -1,5 +1,5 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
-import { Slots } from './waiting-line.ts'
+import { Limiter } from '../limits/limiter.ts'
 
 /** Leaves the process to all other work for so many milliseconds. */
 export async function rest(ms: number): Promise<void> {
@@ -31,7 +31,7 @@ export class Breaks {
 
 /** Texts up to this length are parsed at once. */
 const SHORT_TEXT = 16 * 1024
-const parsing = new Slots(1)
+const parsing = new Limiter(1)
 
 /**
  * To be called just before a library parses a text of others, in one piece and in this thread. Many long ones that come
@@ -41,11 +41,12 @@ const parsing = new Slots(1)
  */
 export async function turnToParse(length: number, signal = new AbortController().signal): Promise<void> {
   if (length <= SHORT_TEXT) return
-  if (!(await parsing.acquire(signal))) throw signal.reason
+  const release = await parsing.acquire({ signal })
+  if (release === undefined) throw signal.reason
   const start = performance.now()
   // by then the caller has parsed
   void setImmediate().then(async () => {
     await rest(performance.now() - start)
-    parsing.release()
+    release()
   })
 }

@@ -1,6 +1,6 @@
 import { pino } from 'pino'
+import { TokenBucket } from '../limits/rate.ts'
 import { withoutControls } from './terminal-text.ts'
-import { TokenBucket } from './token-bucket.ts'
 
 /** The part of pino that the project uses. Spelled out, as the published types cannot refer to a bundled package. */
 export type Logger = Record<'debug' | 'info' | 'warn' | 'error', LogMethod>

@@ -1,4 +1,5 @@
 import { stored } from '../kernel/stored.ts'
+import { Limiter } from '../limits/limiter.ts'
 import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
 import { equalShares } from '../market/fair-share.ts'
 import { priceFor } from '../market/pricing.ts'
@@ -114,12 +115,11 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
 function keepFewBids(state: WorkerState): void {
   const others = [...state.coordinators.values()].filter(({ peer }) => !isOwn(state, peer))
   if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MOST_BIDS_IN_ALL) return
-  const hosts = new Map<string, number>()
-  const ofHost = ({ network, peer }: CoordinatorView): number => hosts.get(network ?? peer) ?? 0
-  for (const view of others) hosts.set(view.network ?? view.peer, ofHost(view) + view.bids.size)
-  const { bids } = others.reduce((a, b) => ((ofHost(b) - ofHost(a) || b.bids.size - a.bids.size) > 0 ? b : a))
-  const [oldest = ''] = bids.keys()
-  bids.delete(oldest)
+  const counts = new Limiter<CoordinatorView>()
+  for (const view of others) counts.hold(view, view.network ?? view.peer, view.bids.size)
+  const [largest] = counts.evict(MOST_BIDS_IN_ALL, 'largest')
+  const [oldest = ''] = largest?.bids.keys() ?? []
+  largest?.bids.delete(oldest)
 }
 
 /** @param told what the coordinator hears, where the owner sees more */

@@ -1,11 +1,10 @@
+import { RateLimiter } from '../limits/rate.ts'
 import { chunkPrice, clampPrice, tariffPrice } from '../market/pricing.ts'
 import { formatByc, unitsOf } from '../model/bytechip.ts'
 import type { RequirementsView } from '../model/machine.ts'
 import { DEFAULT_PRICES, type PriceRules } from '../model/owner-rules.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { Announce } from '../protocol/control.ts'
-import { BoundedMap } from '../util/bounded-map.ts'
-import { TokenBucket } from '../util/token-bucket.ts'
 import type { WorkerState } from './state.ts'
 
 /** A question to the owner's price script. */
@@ -118,7 +117,7 @@ export class PriceQueue {
   readonly #asked = new Map<string, AwaitedPrice>()
   /** by coordinator and job, in the order in which they came */
   readonly #waiting = new Map<string, AwaitedPrice>()
-  readonly #rates = new BoundedMap<string, TokenBucket>(REMEMBERED_HOSTS)
+  readonly #rates = new RateLimiter(ASKED_BY_HOST, REMEMBERED_HOSTS)
 
   /** the announcements that a script runs for, by the question's key */
   get asked(): ReadonlyMap<string, AwaitedPrice> {
@@ -142,9 +141,7 @@ export class PriceQueue {
 
   #isInRate({ coordinator, charged, since }: AwaitedPrice): boolean {
     if (charged === coordinator) return true
-    const rate = this.#rates.get(charged) ?? new TokenBucket(ASKED_BY_HOST.perSecond, ASKED_BY_HOST.atOnce, since)
-    this.#rates.set(charged, rate)
-    return rate.tryTake(since)
+    return this.#rates.of(charged, since).tryTake(since)
   }
 
   /** Takes out the next announcement to ask about; undefined when no script may start at the moment. */

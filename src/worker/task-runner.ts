@@ -1,4 +1,5 @@
 import { blobInputs, blockEnvironment } from '../data/blocks/task-files.ts'
+import { Limiter } from '../limits/limiter.ts'
 import type { UserCaches } from '../runtime/user-caches.ts'
 import { WarmPool } from '../runtime/warm/warm-pool.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -25,7 +26,6 @@ import type { ContentLocks } from '../storage/content-locks.ts'
 import type { GivenContent } from '../storage/given-content.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
-import { Turns } from '../util/waiting-line.ts'
 import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { GatheredLog } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
@@ -84,7 +84,7 @@ export class TaskRunner {
   /** the latest of each task, by its key */
   readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
   /** of hosts, to wait for an image */
-  readonly #turns = new Turns()
+  readonly #turns = new Limiter(1)
   #imageParts = 0
 
   constructor(services: TaskServices) {
@@ -229,7 +229,7 @@ export class TaskRunner {
     const imagePart: TaskIo['imagePart'] = async (part, until) => await this.#openImagePart(coordinator, part, until)
     // a transfer ends with the last task that waits for it: by leases that overlap, one could fill the disk for good
     const takesTurn = charged !== coordinator && bounds().isNearlyFull === true
-    const endTurn = takesTurn ? await this.#turns.take(charged, signal) : undefined
+    const endTurn = takesTurn ? await this.#turns.acquire({ scope: charged, signal }) : undefined
     try {
       signal.throwIfAborted()
       const fetched = await executors.get(platform)?.fetchImage?.(image, charged, { imagePart, signal }, coordinator)

@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, it } from 'vitest'
+import { TokenBucket } from '../../src/limits/rate.ts'
 import type { Offer } from '../../src/protocol/control.ts'
 import { lentMachine } from '../../src/worker/eligibility.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { freshWorker, type Machine, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
-import { TokenBucket } from '../../src/util/token-bucket.ts'
 import { handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 

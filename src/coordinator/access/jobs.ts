@@ -1,5 +1,5 @@
 import pLimit from 'p-limit'
-import { Turns } from '../../util/waiting-line.ts'
+import { Limiter } from '../../limits/limiter.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -58,7 +58,7 @@ export class JobAccess {
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
   readonly #oneByOne = pLimit(1)
   /** by id: no job may come and go while that of another is looked up */
-  readonly #beginnings = new Turns()
+  readonly #beginnings = new Limiter(1)
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -70,8 +70,7 @@ export class JobAccess {
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
     await reserve.record(bytes, async () => {
-      const endTurn = await this.#beginnings.take(record.id, new AbortController().signal)
-      await this.#begin(record).finally(endTurn)
+      await this.#beginnings.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
   }

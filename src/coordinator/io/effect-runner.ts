@@ -1,5 +1,4 @@
 import pLimit, { type LimitFunction } from 'p-limit'
-import { Slots } from '../../util/waiting-line.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { jobFinal } from '../../model/states.ts'
@@ -21,6 +20,7 @@ import { placeOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
+import { limiterOf } from './user-turns.ts'
 
 /**
  * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
@@ -42,8 +42,6 @@ export class EffectRunner {
   readonly #steps = new Map<string, AbortController>()
   /** fetches of result files that run, and what they are for */
   readonly #fetches = new Map<AbortController, string>()
-  /** by user, kind of step and where it runs */
-  readonly #turns = new Map<string, Slots>()
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
   /** jobs whose content is still to be removed, by id: one that is removed meanwhile must not stay in memory */
@@ -200,15 +198,14 @@ export class EffectRunner {
       const { user, spec } = job.record
       const place = kind === 'partition' || kind === 'assemble' ? placeOfEngine(kind, spec) : ''
       const name = `${user} ${kind} ${place}`
-      const turn = this.#turns.get(name) ?? new Slots(AT_ONCE[kind])
-      this.#turns.set(name, turn)
       // a job that ends leaves the line at once: there it would stay in memory after its removal
-      if (!(await turn.acquire(signal))) return
+      const release = await limiterOf(this, AT_ONCE[kind]).acquire({ scope: name, signal })
+      if (release === undefined) return
       try {
         signal.throwIfAborted()
         await step(job, signal)
       } finally {
-        turn.release()
+        release()
       }
     })
   }

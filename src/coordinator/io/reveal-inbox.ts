@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
+import { Limiter } from '../../limits/limiter.ts'
 import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -42,18 +43,14 @@ const SURE_OF_HOST = MOST_UNDECIDED_FILES / 16
 /** A list of this size takes little more than its attempt does. */
 const TINY_LIST = 16
 
-interface Gates {
-  readonly inline: Gate
-  readonly lists: Gate
-}
-
 /**
  * Posts the messages of a frame in order. Content that a reveal carries or points to is stored and verified first, so
  * that the core handles content by hash only. Limits on each worker keep one that reveals a lot from delaying others.
  */
 export class RevealInbox {
   readonly #io: CoordinatorIo
-  readonly #gates = new Map<string, Gates>()
+  readonly #inlineReveals = new Limiter(INLINE_AT_A_TIME)
+  readonly #listReveals = new Limiter(LISTS_OF_ONE)
   /** reveals being completed, by worker and attempt: when they came, milliseconds, and the host of their lease */
   readonly #coming = new Map<string, { readonly at: number; readonly host: string }>()
   readonly #lists: ResultLists
@@ -88,13 +85,8 @@ export class RevealInbox {
     // a worker that has left, or came back in another role, is forgotten: each of its keys would count as a host
     this.#coming.set(key, { at: this.#io.clock.now(), host: hostOf(found.attempt) })
     this.#io.post({ kind: 'reveal-coming', peer, attempt })
-    const gates = this.#gates.get(peer) ?? { inline: new Gate(INLINE_AT_A_TIME), lists: new Gate(LISTS_OF_ONE) }
-    this.#gates.set(peer, gates)
-    const gate = reveal.fileList === undefined ? gates.inline : gates.lists
-    const done = gate.run(async () => await this.#complete(peer, message, reveal, attempt, key))
-    void done.finally(() => {
-      if (gates.inline.idle && gates.lists.idle) this.#gates.delete(peer)
-    })
+    const limiter = reveal.fileList === undefined ? this.#inlineReveals : this.#listReveals
+    void limiter.run(peer, async () => await this.#complete(peer, message, reveal, attempt, key))
   }
 
   /**
@@ -208,33 +200,6 @@ function carriesContent(reveal: Reveal): boolean {
   return reveal.files.some(file => file.content !== undefined && file.content.inline.length > 0)
 }
 
-/** Lets a few pieces of work run at a time, the others in order after them. */
-class Gate {
-  readonly #most: number
-  readonly #waiting: (() => void)[] = []
-  #running = 0
-
-  constructor(most: number) {
-    this.#most = most
-  }
-
-  get idle(): boolean {
-    return this.#running === 0
-  }
-
-  async run<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#running >= this.#most) await new Promise<void>(resolve => this.#waiting.push(resolve))
-    else this.#running++
-    try {
-      return await work()
-    } finally {
-      const next = this.#waiting.shift()
-      if (next === undefined) this.#running--
-      else next()
-    }
-  }
-}
-
 /** A list of result files that travels as a blob, bytes. */
 const MOST_BYTES = 64 * 1024 * 1024
 /** Of the lists of one host that wait on the disk for their turn. They stay when their keys have left. */
@@ -266,12 +231,11 @@ interface Shown {
  */
 class ResultLists {
   readonly #io: CoordinatorIo
-  /** a worker that is slow to send its list takes no place here */
-  readonly #ofStrangers = new Gate(LISTS_OF_ALL)
-  /** a long list keeps its place for ten seconds, so that four hosts would have most results of these come too late */
-  readonly #ofNamed = new Gate(LISTS_OF_ALL)
+  /** Taken after the download. Trusted workers have their own scope, as a long list takes ten seconds. */
+  readonly #readers = new Limiter(LISTS_OF_ALL)
   /** strangers of one host take one place together */
-  readonly #hosts = new Map<string, { readonly gate: Gate; bytes: number }>()
+  readonly #hosts = new Limiter(1)
+  readonly #queuedBytes = new Limiter(MOST_WAITING_BYTES)
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -320,19 +284,12 @@ class ResultLists {
   }
 
   async #inTurn<T>(host: string, bytes: number, read: () => Promise<T>): Promise<T> {
-    const line = this.#hosts.get(host) ?? { gate: new Gate(1), bytes: 0 }
-    if (line.bytes + bytes > MOST_WAITING_BYTES)
+    const release = this.#queuedBytes.tryReserve(host, bytes)
+    if (release === undefined)
       throw new NightshiftError('NS_E_UNREACHABLE', 'too many lists of its host wait to be read')
     // a named worker is a host by itself
-    const reading = isNamed(this.#io.state, host) ? this.#ofNamed : this.#ofStrangers
-    this.#hosts.set(host, line)
-    line.bytes += bytes
-    try {
-      return await line.gate.run(async () => await reading.run(read))
-    } finally {
-      line.bytes -= bytes
-      if (line.gate.idle) this.#hosts.delete(host)
-    }
+    const scope = isNamed(this.#io.state, host) ? 'trusted' : 'untrusted'
+    return await this.#hosts.run(host, async () => await this.#readers.run(scope, read)).finally(release)
   }
 }
 

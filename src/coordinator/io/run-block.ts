@@ -7,7 +7,7 @@ import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { surroundingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { slotsAt } from './user-turns.ts'
+import { limiterOf } from './user-turns.ts'
 
 export interface BlockRun
   extends
@@ -103,11 +103,11 @@ export const SANDBOX_RUNS = 4
 
 /** Runs a task for a user, after those that the user has there already. */
 export async function runInTurn(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
-  const turn = slotsAt(executor, user, 1)
-  if (!(await turn.acquire(io.signal))) return withoutRun(cancelledFailure())
+  const release = await limiterOf(executor, 1).acquire({ scope: user, signal: io.signal })
+  if (release === undefined) return withoutRun(cancelledFailure())
   try {
     return await executor.run(task, io)
   } finally {
-    turn.release()
+    release()
   }
 }

@@ -1,4 +1,4 @@
-import { Slots } from '../../util/waiting-line.ts'
+import { Limiter } from '../../limits/limiter.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 // What takes much memory or time is done for one user only a few times at once, and keeps no other user waiting.
@@ -6,15 +6,14 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 /** A job with more output files has a long list of them, which takes turns wherever it is in memory. */
 export const FEW_OUTPUTS = 10_000
 
-const allSlots = new WeakMap<object, Map<string, Slots>>()
+const limiters = new WeakMap<object, Map<number, Limiter>>()
 
-/** The places of this name at a coordinator or an executor. There are `most` of them. */
-export function slotsAt(owner: object, name: string, most: number): Slots {
-  const named = allSlots.get(owner) ?? new Map<string, Slots>()
-  allSlots.set(owner, named)
-  const slots = named.get(name) ?? new Slots(most)
-  named.set(name, slots)
-  return slots
+/** The limiter that a coordinator or executor uses for all scopes of this capacity. */
+export function limiterOf(owner: object, perScope: number): Limiter {
+  const byCapacity = limiters.get(owner) ?? new Map<number, Limiter>()
+  const limiter = byCapacity.get(perScope) ?? new Limiter(perScope)
+  limiters.set(owner, byCapacity.set(perScope, limiter))
+  return limiter
 }
 
 /** Waits until fewer than `most` have a turn of this name. Resolves with what ends the turn. */
@@ -24,7 +23,7 @@ export async function takeTurn(
   most: number,
   signal: AbortSignal
 ): Promise<() => void> {
-  const slots = slotsAt(state, name, most)
-  if (!(await slots.acquire(signal))) signal.throwIfAborted()
-  return () => slots.release()
+  const release = await limiterOf(state, most).acquire({ scope: name, signal })
+  if (release === undefined) throw signal.reason
+  return release
 }

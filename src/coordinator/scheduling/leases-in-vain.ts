@@ -1,5 +1,5 @@
+import { LIMITS } from '../../model/limits.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
-import { TokenBucket } from '../../util/token-bucket.ts'
 import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -10,7 +10,7 @@ import { isNamed } from './trust.ts'
 // leases are earned by results, and the keys of a host share the few that are not.
 
 /** Leases of one job that a host gets without having earned them. */
-const UNEARNED = { perSecond: 0.1, atOnce: 4096 } as const
+const UNEARNED = LIMITS.unearnedLeaseRate
 /** Leases that a worker earns by an accepted result. */
 export const LEASES_FOR_RESULT = 4
 
@@ -27,7 +27,7 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   const { peer } = worker
   if (isNamed(state, peer)) return
   if (hasEarnedLeases(job, peer)) earnLeases(job, peer, -1)
-  else unearnedOf(job, hostOf(worker), now).take(1, now)
+  else job.unearnedLeases.of(hostOf(worker), now).take(1, now)
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
 
@@ -42,13 +42,9 @@ export function payForRefused({ state, now }: Turn, job: Job, attempt: Attempt, 
   if (isNamed(state, worker)) return true
   const earned = job.earnedLeases.get(worker) ?? 0
   earnLeases(job, worker, -Math.min(earned, REFUSED_LEASES))
-  return earned >= REFUSED_LEASES || unearnedOf(job, hostOf(attempt), now).take(REFUSED_OF_HOST[verdict], now) === 0
-}
-
-function unearnedOf({ unearnedLeases }: Job, host: string, now: number): TokenBucket {
-  const left = unearnedLeases.get(host) ?? new TokenBucket(UNEARNED.perSecond, UNEARNED.atOnce, now)
-  unearnedLeases.set(host, left)
-  return left
+  return (
+    earned >= REFUSED_LEASES || job.unearnedLeases.of(hostOf(attempt), now).take(REFUSED_OF_HOST[verdict], now) === 0
+  )
 }
 
 const USED_UP = reason(
@@ -60,6 +56,6 @@ const USED_UP = reason(
 /** Why a worker gets no lease of the job for now; undefined when it may. */
 export function noLeaseLeft(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Reason | undefined {
   const { peer } = worker
-  const isUsedUp = (job.unearnedLeases.get(hostOf(worker))?.take(0, now) ?? 0) > 0
+  const isUsedUp = job.unearnedLeases.isExceeded(hostOf(worker), now)
   return isUsedUp && !hasEarnedLeases(job, peer) && !isNamed(state, peer) ? USED_UP : undefined
 }

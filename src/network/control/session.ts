@@ -1,12 +1,12 @@
 import type { Connection, Stream } from '@libp2p/interface'
+import { Limiter } from '../../limits/limiter.ts'
+import { TokenBucket } from '../../limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Signer } from '../../model/services.ts'
 import type { Hello, Message } from '../../protocol/control.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { deadline, Watchdog } from '../../util/deadline.ts'
-import { TokenBucket } from '../../util/token-bucket.ts'
-import type { Turns } from '../../util/waiting-line.ts'
 import { encodeMessage, openFrame, weightOf } from './frames.ts'
 import { Outbox } from './outbox.ts'
 import { siteAt } from '../limits/connection-places.ts'
@@ -41,7 +41,7 @@ export interface SessionContext {
   /** what waits to be sent to all strangers */
   readonly backlogs: Backlogs
   /** the turns of sites that a peer takes part in, to have a long frame decoded */
-  readonly turnsOf: (peer: string) => Turns
+  readonly turnsOf: (peer: string) => Limiter
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
@@ -195,7 +195,7 @@ export class ControlSession {
     const { strangeness, turnsOf } = this.#context
     if (length <= SHORT_FRAME_BYTES || strangeness(this.peer) === 0) return () => undefined
     const patience = closed.aborted ? deadline(LAST_WORDS_MS, this.#stop.signal) : closed
-    return await turnsOf(this.peer).take(siteAt(this.connection), patience)
+    return await turnsOf(this.peer).acquire({ scope: siteAt(this.connection), signal: patience })
   }
 
   /**
@@ -310,18 +310,13 @@ const BACKLOG_BYTES = 64 * 1024 * 1024
 
 /** The memory of unsent messages to all strangers together: each may read just enough not to count as stalled. */
 export class Backlogs {
-  /** first the one that has had some for the longest time */
-  readonly #bytes = new Map<ControlSession, number>()
-  #all = 0
+  readonly #memory = new Limiter<ControlSession>()
 
   /** Notes what waits for a peer. When all together is too much, the sessions end that are behind longest. */
   set(session: ControlSession, bytes: number): void {
-    this.#all += bytes - (this.#bytes.get(session) ?? 0)
-    if (bytes === 0) this.#bytes.delete(session)
-    else this.#bytes.set(session, bytes)
-    if (this.#all <= BACKLOG_BYTES) return
-    const [longest] = this.#bytes.keys()
-    longest?.end(new PeerFault('DEADLINE_PASSED', 'the peer reads too slowly, and others need the memory'))
+    this.#memory.hold(session, undefined, bytes)
+    for (const slowest of this.#memory.evict(BACKLOG_BYTES, 'oldest'))
+      slowest.end(new PeerFault('DEADLINE_PASSED', 'the peer reads too slowly, and others need the memory'))
   }
 }
 

@@ -7,7 +7,7 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
-import { TokenBucket } from '../../util/token-bucket.ts'
+import { TokenBucket } from '../../limits/rate.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 
 /** Tells peers the addresses and protocols of this node when they connect, and asks for theirs. */

@@ -6,6 +6,7 @@ import {
 } from '@libp2p/circuit-relay-v2'
 import type { Connection, PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { Limiter } from '../../limits/limiter.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
@@ -92,7 +93,13 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   const get = server.reservationStore.get.bind(server.reservationStore)
   server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
   const [asked, pieces] = [new HostRates(RELAY_LIMITS.asked), new HostRates(RELAY_LIMITS.pieces)]
-  const memory = new RelayMemory()
+  const memory = new Limiter<Stream>()
+  const setBuffered = (site: string, reader: Stream, bytes: number): void => {
+    memory.hold(reader, site, bytes)
+    if (bytes === 0) return
+    for (const slowest of memory.evict(RELAY_LIMITS.memoryBytes, 'oldest'))
+      slowest.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
+  }
   /** the site that asked for each stream to a node */
   const askedBy = new WeakMap<Stream, string>()
   // libp2p takes the oldest connection to a peer: that may be dead, or a stranger may be passing it on
@@ -121,8 +128,8 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
       readOnce(stream)
       joinPieces(stream, pieces.shareAt(connection.remoteAddr))
       joinPieces(other, pieces.shareAt(onward.remoteAddr))
-      holdBack(stream, other, bytes => memory.set(site, other, bytes))
-      holdBack(other, stream, bytes => memory.set(site, stream, bytes))
+      holdBack(stream, other, bytes => setBuffered(site, other, bytes))
+      holdBack(other, stream, bytes => setBuffered(site, stream, bytes))
       for (const end of [stream, other])
         end.addEventListener('close', () => {
           if (stream.status !== 'open' && other.status !== 'open') over.abort()
@@ -140,10 +147,11 @@ function givingWayTo<T>(
   newcomer: string | undefined,
   places: readonly { readonly host: string | undefined; readonly one: T }[]
 ): T | undefined {
-  const hosts = new Map<string | undefined, T[]>()
-  for (const { host, one } of places) hosts.set(host, [...(hosts.get(host) ?? []), one])
-  const [most = []] = [...hosts.values()].sort((a, b) => b.length - a.length)
-  return most.length > (hosts.get(newcomer)?.length ?? 0) + 1 ? most.at(-1) : undefined
+  const taken = new Limiter<T>()
+  for (const { host, one } of places) taken.hold(one, host)
+  const candidates = taken.evictionCandidates()
+  const largest = candidates.filter(({ scope }) => scope === candidates[0]?.scope)
+  return largest.length > taken.used(newcomer) + 1 ? largest.at(-1)?.holder : undefined
 }
 
 /**
@@ -177,27 +185,6 @@ function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: strin
     .getConnections()
     .flatMap(({ remoteAddr, streams }) => (publicNetwork(remoteAddr) === host ? streams : []))
     .filter(({ protocol, direction }) => protocol === RELAY_V2_HOP_CODEC && direction === 'inbound').length
-}
-
-/** What waits in all relayed connections, by the site that asked for each and by the end that has not read it. */
-class RelayMemory {
-  /** in each first the end that is behind longest */
-  readonly #sites = new Map<string, Map<Stream, number>>()
-  #all = 0
-
-  /** When all together is too much, the site that takes most loses a connection. */
-  set(site: string, reader: Stream, bytes: number): void {
-    const ends = this.#sites.get(site) ?? new Map<Stream, number>()
-    this.#all += bytes - (ends.get(reader) ?? 0)
-    if (bytes === 0) ends.delete(reader)
-    else ends.set(reader, bytes)
-    if (ends.size === 0) this.#sites.delete(site)
-    else this.#sites.set(site, ends)
-    if (bytes === 0 || this.#all <= RELAY_LIMITS.memoryBytes) return
-    const sum = (of: Map<Stream, number>): number => [...of.values()].reduce((all, one) => all + one, 0)
-    const [longest] = [...this.#sites.values()].reduce((a, b) => (sum(b) > sum(a) ? b : a)).keys()
-    longest?.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
-  }
 }
 
 /**

@@ -1,4 +1,5 @@
 import type { Connection, Libp2p, Upgrader } from '@libp2p/interface'
+import { Limiter } from '../../limits/limiter.ts'
 import type { Clock } from '../../model/services.ts'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
@@ -163,16 +164,14 @@ function mostAtSite(connection: Connection): number {
  */
 function* tooMany(strangers: readonly Connection[], newest: Connection): Generator<Connection> {
   if (strangers.length <= STRANGERS) return
-  // once: hundreds can be too many, and to read all addresses for each would take a second
-  let rest = strangers.map(connection => ({ connection, site: siteAt(connection), part: 1 / mostAtSite(connection) }))
-  while (rest.length > STRANGERS) {
-    const used = new Map<string, number>()
-    for (const { site, part } of rest) used.set(site, (used.get(site) ?? 0) + part)
-    const most = Math.max(...used.values())
-    const largest = rest.filter(({ site }) => used.get(site) === most)
-    const { connection: last } = largest.reduce((one, other) => (other.connection === newest ? other : one))
-    rest = rest.filter(({ connection }) => connection !== last)
-    yield last
+  // A multiple of every site's allowance, so that each connection's share of it is an integer.
+  const scale = STRANGERS_PER_HOST * STRANGERS_BY_RELAY * HOSTS_PER_SITE
+  const shares = new Limiter<Connection>()
+  for (const connection of strangers) shares.hold(connection, siteAt(connection), scale / mostAtSite(connection))
+  for (let excess = strangers.length - STRANGERS; excess > 0; excess--) {
+    const { holder } = shares.evictionCandidates().reduce((chosen, next) => (next.holder === newest ? next : chosen))
+    shares.release(holder)
+    yield holder
   }
 }
 
@@ -185,22 +184,15 @@ export const HANDSHAKES = { most: 1000, crowded: 500, ofSiteThen: 2 } as const
  * @returns whether a host may begin one more
  */
 export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (host: string) => boolean {
-  const sites = new Map<string, number>()
-  let all = 0
-  const count = (site: string, change: number): void => {
-    all += change
-    sites.set(site, (sites.get(site) ?? 0) + change)
-    if (sites.get(site) === 0) sites.delete(site)
-  }
+  const handshakes = new Limiter()
   const upgrade = upgrader.upgradeInbound.bind(upgrader)
   upgrader.upgradeInbound = async (connection, options) => {
-    const site = siteOf(hostAt(connection.remoteAddr))
-    count(site, 1)
+    const release = handshakes.tryReserve(siteOf(hostAt(connection.remoteAddr)))
     try {
       await upgrade(connection, options)
     } finally {
-      count(site, -1)
+      release?.()
     }
   }
-  return host => all < HANDSHAKES.crowded || (sites.get(siteOf(host)) ?? 0) < HANDSHAKES.ofSiteThen
+  return host => handshakes.total < HANDSHAKES.crowded || handshakes.used(siteOf(host)) < HANDSHAKES.ofSiteThen
 }

@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { type RateLimit, TokenBucket } from '../../limits/rate.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { Breaks } from '../../util/breaks.ts'
-import { TokenBucket } from '../../util/token-bucket.ts'
 import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from '../addresses.ts'
 
 /** Connections that others may open: one key, and the strangers of one host. */
@@ -14,11 +14,6 @@ export const HOSTS_PER_SITE = 4
 const REMEMBERED_HOSTS = 4096
 /** Connections of a host that each have a whole part of its rate. More of them share what these would have. */
 const PARTS = PER_KEY * STRANGERS_PER_HOST
-
-interface Rate {
-  readonly perSecond: number
-  readonly atOnce: number
-}
 
 interface Host {
   readonly all: TokenBucket
@@ -42,12 +37,12 @@ export interface Share {
  * them than it can use.
  */
 export class HostRates {
-  readonly #rate: Rate
+  readonly #rate: RateLimit
   readonly #isLocal: boolean
   readonly #hosts = new BoundedMap<string, Host>(REMEMBERED_HOSTS)
 
   /** @param options.local many nodes have one address: each counts as a host */
-  constructor(rate: Rate, { local = false }: { readonly local?: boolean } = {}) {
+  constructor(rate: RateLimit, { local = false }: { readonly local?: boolean } = {}) {
     this.#rate = rate
     this.#isLocal = local
   }

@@ -1,4 +1,5 @@
 import type { Stream } from '@libp2p/interface'
+import { Limiter } from '../../limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
 import { grantedBytes, limitWindow } from '../libp2p/muxer.ts'
@@ -38,18 +39,16 @@ export function incoming(stream: Stream, site: string): Incoming {
  * are slowed and not cut off, as honest ones outrun a slow disk too.
  */
 export class ReadAheadShares {
-  readonly #transfers = new Map<string, number>()
+  readonly #transfers = new Limiter<Stream>()
 
   begin({ stream, site }: Incoming): void {
-    this.#transfers.set(site, (this.#transfers.get(site) ?? 0) + 1)
-    SHARES.set(stream, () => OF_ALL_BYTES / this.#transfers.size / (this.#transfers.get(site) ?? 1))
+    this.#transfers.hold(stream, site)
+    SHARES.set(stream, () => OF_ALL_BYTES / this.#transfers.activeScopes / this.#transfers.used(site))
   }
 
-  end({ stream, site }: Incoming): void {
+  end({ stream }: Incoming): void {
     SHARES.delete(stream)
-    const left = (this.#transfers.get(site) ?? 1) - 1
-    if (left > 0) this.#transfers.set(site, left)
-    else this.#transfers.delete(site)
+    this.#transfers.release(stream)
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
+import { Limiter } from '../../limits/limiter.ts'
 import type { Logger } from '../../util/logger.ts'
 import { siteAt } from './connection-places.ts'
 import { halfFrameBytes } from '../libp2p/muxer.ts'
@@ -26,23 +27,13 @@ export function boundUnread(init: UnreadInit): () => void {
 }
 
 function closeLargest({ node, isNamed, log }: UnreadInit): void {
-  const held = node
-    .getConnections()
-    .map(connection => ({ connection, site: siteAt(connection), bytes: heldBy(connection) }))
-    .filter(({ connection, bytes }) => bytes > 0 && !isNamed(connection.remotePeer.toString()))
-  let all = held.reduce((sum, { bytes }) => sum + bytes, 0)
-  if (all <= UNREAD.mostBytes) return
-  log.debug({ bytes: all }, 'connections are closed: what strangers sent takes too much memory')
-  const sites = new Map<string, number>()
-  for (const { site, bytes } of held) sites.set(site, (sites.get(site) ?? 0) + bytes)
-  const ofSite = ({ site }: { readonly site: string }): number => sites.get(site) ?? 0
-  while (all > UNREAD.mostBytes) {
-    const largest = held.reduce((a, b) => ((ofSite(b) - ofSite(a) || b.bytes - a.bytes) > 0 ? b : a))
-    held.splice(held.indexOf(largest), 1)
-    sites.set(largest.site, ofSite(largest) - largest.bytes)
-    all -= largest.bytes
-    largest.connection.abort(new Error('the peer sends more than is read, and others need the memory'))
-  }
+  const unread = new Limiter<Connection>()
+  for (const connection of node.getConnections())
+    if (!isNamed(connection.remotePeer.toString())) unread.hold(connection, siteAt(connection), heldBy(connection))
+  if (unread.total <= UNREAD.mostBytes) return
+  log.debug({ bytes: unread.total }, 'connections are closed: what strangers sent takes too much memory')
+  for (const connection of unread.evict(UNREAD.mostBytes, 'largest'))
+    connection.abort(new Error('the peer sends more than is read, and others need the memory'))
 }
 
 function heldBy(connection: Connection): number {

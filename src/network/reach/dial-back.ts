@@ -3,10 +3,10 @@ import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { type Static, Type } from '@sinclair/typebox'
 import { createLibp2p } from 'libp2p'
+import { TokenBucket } from '../../limits/rate.ts'
 import type { Clock } from '../../model/services.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
-import { TokenBucket } from '../../util/token-bucket.ts'
 import {
   multiaddrText,
   type DialAddress,

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs'
+import { Limiter } from '../../limits/limiter.ts'
 import type { LocalImage } from '../images/library.ts'
 import { registryTraffic } from '../images/registry.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -9,7 +10,6 @@ import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutR
 import { processMark } from '../processes.ts'
 import { selfTestFailure } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
-import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { abortable, engineIsGone, failureOf, findSocket, firstProcessOf, LABEL, statusOf } from './engine.ts'
@@ -75,9 +75,9 @@ export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions
   readonly #log: (message: string) => void
   readonly #mark: string
-  readonly #slots: Slots
+  readonly #slots: Limiter
   /** tasks whose container exists or is being created */
-  readonly #prepared: Slots
+  readonly #prepared: Limiter
   readonly #gpus: GpuPool
   readonly #kernel: KernelWatch
   readonly #tasks = new RunningTasks()
@@ -95,8 +95,8 @@ export class ContainerExecutor implements Executor {
     this.#options = options
     this.#log = options.log ?? (() => undefined)
     this.#mark = processMark() ?? `${process.pid}-0`
-    this.#slots = new Slots(options.slots)
-    this.#prepared = new Slots(options.slots * 2)
+    this.#slots = new Limiter(options.slots)
+    this.#prepared = new Limiter(options.slots * 2)
     this.#gpus = options.gpus ?? new GpuPool()
     this.#kernel = new KernelWatch(this.#log)
   }
@@ -324,7 +324,8 @@ export class ContainerExecutor implements Executor {
   async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
     const { container } = task
     if (container === undefined) throw new NightshiftError('NS_E_INTERNAL', `the task ${task.id} names no image`)
-    if (!(await this.#prepared.acquire(io.signal))) return withoutRun(cancelledFailure())
+    const release = await this.#prepared.acquire({ signal: io.signal })
+    if (release === undefined) return withoutRun(cancelledFailure())
     try {
       const workspace = this.#workspace
       if (workspace === undefined && this.#direct === undefined)
@@ -342,7 +343,7 @@ export class ContainerExecutor implements Executor {
     } catch (error) {
       return withoutRun(failureOf(error, io.signal))
     } finally {
-      this.#prepared.release()
+      release()
     }
   }
 

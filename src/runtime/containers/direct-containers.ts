@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { chmod, chown, mkdir, readdir, rmdir } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
+import type { Limiter } from '../../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
@@ -13,7 +14,6 @@ import { programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, runProgram } from '../programs/program-run.ts'
 import type { ResultAreas } from '../result-area.ts'
 import { detectIsolation } from '../sandbox/isolation.ts'
-import type { Slots } from '../../util/waiting-line.ts'
 import { type AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
@@ -36,7 +36,7 @@ interface DirectOptions {
   readonly scratchDir: string
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
-  readonly slots: Slots
+  readonly slots: Limiter
   readonly gpus: GpuPool
   readonly kernel: KernelWatch
   readonly coresPerSlot: number
@@ -140,7 +140,8 @@ export class DirectContainers {
     const folders = { ...(await taskFolders(task, services, io.signal)), overlay }
     const { slots } = this.#options
     try {
-      if (!(await slots.acquire(io.signal))) return withoutRun(cancelledFailure())
+      const release = await slots.acquire({ signal: io.signal })
+      if (release === undefined) return withoutRun(cancelledFailure())
       try {
         return await this.#options.gpus.withDevices(
           container.gpus,
@@ -148,7 +149,7 @@ export class DirectContainers {
           async gpus => await this.#runFirstThatStarts(image, task, io, { container, folders, gpus })
         )
       } finally {
-        slots.release()
+        release()
       }
     } catch (error) {
       return withoutRun(failureOf(error, io.signal))

@@ -1,12 +1,12 @@
 import { randomUUID } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
+import { Limiter } from '../../limits/limiter.ts'
 import { packFiles } from '../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { CHECKED_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
-import { Turns } from '../../util/waiting-line.ts'
 import { archiveOfKnown, engineArchive } from './engine-archive.ts'
 import { askPodman, type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
 import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
@@ -40,9 +40,9 @@ export class EngineImageStore implements ImageStore {
   /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
   readonly #sizes = new Map<string, ImageRoom>()
   /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
-  readonly #turns = new Turns()
+  readonly #turns = new Limiter(1)
   /** by key: one that comes again, packed in another way, would leave the first without a name, and so for good */
-  readonly #keyTurns = new Turns()
+  readonly #keyTurns = new Limiter(1)
   /** Docker may name these already, and would unpack them once more for each container, whatever room its disk has */
   readonly #unpacking = new Set<string>()
   /** a rootless Podman copies an image for its first container, to give the files other owners, and keeps that */
@@ -50,7 +50,7 @@ export class EngineImageStore implements ImageStore {
   /** the images that have it */
   readonly #copied = new WeakSet<ReadyImage>()
   /** containers that need a copy are made one at a time: each finds what the last one left of the disk */
-  readonly #copyTurns = new Turns()
+  readonly #copyTurns = new Limiter(1)
   /** of the container that is being made */
   #copying = NOTHING
 
@@ -72,7 +72,7 @@ export class EngineImageStore implements ImageStore {
   async whileCopied<T>(image: ReadyImage, signal: AbortSignal, create: () => Promise<T>): Promise<T> {
     const copy = (): ImageRoom | undefined => (this.#copied.has(image) && !this.copiesLayers ? undefined : image.copy)
     if (copy() === undefined) return await create()
-    const endTurn = await this.#copyTurns.take('', signal)
+    const endTurn = await this.#copyTurns.acquire({ signal })
     try {
       signal.throwIfAborted()
       this.#copying = copy() ?? NOTHING
@@ -199,7 +199,10 @@ export class EngineImageStore implements ImageStore {
    * @throws IsThere
    */
   async #takeTurn(from: string, key: string, signal: AbortSignal): Promise<() => void> {
-    const ends = [await this.#turns.take(from, signal), await this.#keyTurns.take(key, signal)]
+    const ends = [
+      await this.#turns.acquire({ scope: from, signal }),
+      await this.#keyTurns.acquire({ scope: key, signal })
+    ]
     const end = (): void => ends.forEach(end => end?.())
     try {
       if ((await this.find(key)) !== undefined) throw new IsThere()

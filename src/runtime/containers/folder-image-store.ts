@@ -4,13 +4,13 @@ import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { Limiter } from '../../limits/limiter.ts'
 import { checkNames, ImageTree } from '../images/image-tree.ts'
 import { withNameMemory } from '../images/name-memory.ts'
 import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeFile, removeTree } from '../../fs/remove-tree.ts'
-import { Turns } from '../../util/waiting-line.ts'
 import { passableFolder } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
@@ -48,7 +48,7 @@ export class FolderImageStore implements ImageStore {
   /** ends of the layers that are being unpacked, by folder */
   readonly #unpacking = new Map<string, Promise<unknown>>()
   /** by the sender of images, see `#inTurn` */
-  readonly #turns = new Turns()
+  readonly #turns = new Limiter(1)
 
   private constructor(dir: string) {
     this.#layers = join(dir, 'layers')
@@ -117,7 +117,7 @@ export class FolderImageStore implements ImageStore {
    * leaves the line at once, or any number would wait there with their configs in memory.
    */
   async #inTurn<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-    const endTurn = await this.#turns.take(from, signal)
+    const endTurn = await this.#turns.acquire({ scope: from, signal })
     try {
       signal.throwIfAborted()
       return await work()

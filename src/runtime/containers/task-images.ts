@@ -1,4 +1,6 @@
 import { createHash } from 'node:crypto'
+import { Limiter } from '../../limits/limiter.ts'
+import { DocumentRates } from '../../util/document-rates.ts'
 import { tooLarge, verifiedLayer } from '../images/layers.ts'
 import { MAX_DOCUMENT_BYTES, parseConfig } from '../images/manifests.ts'
 import { type KeepName, withNameMemory } from '../images/name-memory.ts'
@@ -10,11 +12,9 @@ import { type ImageRules, nameRefusal, type OwnerRules } from '../../model/owner
 import type { TaskIo } from '../../model/task.ts'
 import { GivenContent } from '../../storage/given-content.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { DocumentRates } from '../../util/document-rates.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
 import { diskFull, type Failure, TaskFailure } from '../failures.ts'
-import { Turns } from '../../util/waiting-line.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 
@@ -60,7 +60,7 @@ export class TaskImages {
   /** when a task last had an image since the start, milliseconds */
   readonly #lastUsed = new Map<string, number>()
   /** by sender, see `#inTurn` */
-  readonly #turns = new Turns()
+  readonly #turns = new Limiter(1)
   readonly #rates = new DocumentRates()
   #bytes = 0
   /** whether more had to stay than is allowed */
@@ -259,7 +259,7 @@ export class TaskImages {
    * What a coordinator sends is here by then, so nothing in a turn waits for a peer.
    */
   async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const endTurn = await this.#turns.take(from, signal)
+    const endTurn = await this.#turns.acquire({ scope: from, signal })
     try {
       // also without a turn: content is let go only once its reading has begun
       for await (const bytes of data) {

@@ -1,10 +1,10 @@
 import type Docker from 'dockerode'
+import type { Limiter, ReleaseReservation } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import type { Slots } from '../../util/waiting-line.ts'
 import { type Mount, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { overlayMounts, planAppOverlay } from './app-overlay.ts'
@@ -23,7 +23,7 @@ export interface TaskHost {
   readonly workspace: Workspace
   readonly scratchDir: string
   /** for containers that run; others are created and wait */
-  readonly slots: Slots
+  readonly slots: Limiter
   readonly gpus: GpuPool
   readonly kernel: KernelWatch
   readonly coresPerSlot: number
@@ -125,7 +125,7 @@ class ContainerRun {
     const { host, task, io, image, container, folders, devices } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
-    let hasSlot = false
+    let releaseSlot: ReleaseReservation | undefined
     let why = ''
     let spentMs = 0
     try {
@@ -136,8 +136,8 @@ class ContainerRun {
         const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
         await workspace.store.checkAnnotations(image, container.image.reference)
-        hasSlot ||= await slots.acquire(io.signal)
-        if (!hasSlot) return cancelledFailure()
+        releaseSlot ??= await slots.acquire({ signal: io.signal })
+        if (releaseSlot === undefined) return cancelledFailure()
         this.#logs = new LogCapture(task.limits.logBytes, (stream, text) => {
           if (!INIT_FAILURE.test(text)) io.onLog?.(stream, text)
         })
@@ -167,8 +167,8 @@ class ContainerRun {
           )
           if (end.exitCode !== 0 || end.oomKilled) return end
           // the answer takes a while, in which the next one can run
-          slots.release()
-          hasSlot = false
+          releaseSlot()
+          releaseSlot = undefined
           return { ...end, oomKilled: (await next.inspect()).State.OOMKilled }
         } catch (error) {
           if (!(error instanceof ProgramMissing)) {
@@ -183,7 +183,7 @@ class ContainerRun {
       }
       return entrypointMissing(task.entrypoint, container.image.reference, why)
     } finally {
-      if (hasSlot) slots.release()
+      releaseSlot?.()
       await Promise.all(created.map(async ({ id }) => await this.#remove(id)))
     }
   }

@@ -1,6 +1,7 @@
 import { mkdir, readdir } from 'node:fs/promises'
 import { availableParallelism, hostname } from 'node:os'
 import { join } from 'node:path'
+import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
@@ -15,7 +16,6 @@ import { type ResultArea, ResultAreas } from '../result-area.ts'
 import { diesWithParent, type RunnerIsolation, type SandboxedOptions } from '../sandbox/isolation.ts'
 import { inMemory, selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
-import { Slots } from '../../util/waiting-line.ts'
 import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
 import { APP_DIR, entryCommands } from '../task-layout.ts'
 import { ControlGroups } from '../programs/control-groups.ts'
@@ -78,7 +78,7 @@ class MachineExecutor implements Executor {
   readonly #dir: string
   readonly #loss: () => string | undefined
   readonly #groups: ControlGroups | undefined
-  readonly #slots: Slots
+  readonly #slots: Limiter
   readonly #gpus: GpuPool
   readonly #tasks = new RunningTasks()
   readonly #programs = new MachinePrograms()
@@ -93,7 +93,7 @@ class MachineExecutor implements Executor {
     this.#loss = lossOf(dir)
     this.#groups = groups
     this.#gpus = options.gpus ?? new GpuPool()
-    this.#slots = new Slots(options.slots)
+    this.#slots = new Limiter(options.slots)
     this.#apps = new AppFolders(join(dir, 'apps'))
     const owner = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
     this.#results = new ResultAreas(join(dir, 'results'), owner)
@@ -110,13 +110,14 @@ class MachineExecutor implements Executor {
 
   async run(task: Task, io: TaskIo): Promise<TaskOutcome> {
     return await this.#tasks.run(io, async io => {
-      if (!(await this.#slots.acquire(io.signal))) return withoutRun(cancelledFailure())
+      const release = await this.#slots.acquire({ signal: io.signal })
+      if (release === undefined) return withoutRun(cancelledFailure())
       try {
         return await this.#run(task, io)
       } catch (error) {
         return withoutRun(io.signal.aborted ? cancelledFailure() : sandboxFailure(errorMessage(error)))
       } finally {
-        this.#slots.release()
+        release()
       }
     })
   }

@@ -1,4 +1,5 @@
 import type { Writable } from 'node:stream'
+import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'
 
@@ -15,15 +16,9 @@ const CHARACTER_BYTES = 2
  */
 export type KeepName = (characters: number) => void
 
-interface Holder {
-  bytes: number
-  /** those with the same one count together */
-  readonly from: string | symbol
-  readonly stop: (error: NightshiftError) => void
-}
+type Stop = (error: NightshiftError) => void
 
-const holders = new Set<Holder>()
-let allBytes = 0
+const memory = new Limiter<Stop>()
 
 /**
  * Runs work that has the names of an image in memory. Any number of hosts can send one at once, and in a line they
@@ -37,55 +32,41 @@ export async function withNameMemory<T>(
   from: string | symbol = Symbol()
 ): Promise<T> {
   const stopped = new AbortController()
-  const own: Holder = { bytes: 0, from, stop: error => stopped.abort(error) }
+  const stop: Stop = error => stopped.abort(error)
+  let bytes = 0
+  let hasEnded = false
   const until = AbortSignal.any([signal, stopped.signal])
   const keep: KeepName = characters => {
     until.throwIfAborted()
-    take(own, ENTRY_BYTES + characters * CHARACTER_BYTES)
+    bytes += ENTRY_BYTES + characters * CHARACTER_BYTES
+    // a stream may still read after its work has ended
+    if (!hasEnded) hold(stop, from, bytes)
     until.throwIfAborted()
   }
-  holders.add(own)
   try {
     return await work(keep, until)
   } catch (error) {
     stopped.signal.throwIfAborted()
     throw error
   } finally {
-    release(own)
+    hasEnded = true
+    memory.release(stop)
   }
 }
 
 /** Counts what a stream takes among that memory until it closes. Where it takes most, it ends with NS_E_IMAGE. */
 export function countStreamMemory(stream: Writable, bytes: number): void {
-  const own: Holder = { bytes: 0, from: Symbol(), stop: error => stream.destroy(error) }
-  stream.once('close', () => release(own))
-  holders.add(own)
-  take(own, bytes)
+  const stop: Stop = error => stream.destroy(error)
+  stream.once('close', () => memory.release(stop))
+  hold(stop, Symbol(), bytes)
 }
 
-function take(holder: Holder, bytes: number): void {
-  // a stream may still read after its work has ended
-  if (!holders.has(holder)) return
-  holder.bytes += bytes
-  allBytes += bytes
-  while (allBytes > MOST_BYTES) stopLargest()
-}
-
-function release(holder: Holder): void {
-  if (holders.delete(holder)) allBytes -= holder.bytes
-}
-
-function stopLargest(): void {
-  const sums = new Map<Holder['from'], number>()
-  for (const { from, bytes } of holders) sums.set(from, (sums.get(from) ?? 0) + bytes)
-  const sumOf = ({ from }: Holder): number => sums.get(from) ?? 0
-  const largest = [...holders].reduce((most, other) =>
-    (sumOf(other) - sumOf(most) || other.bytes - most.bytes) > 0 ? other : most
-  )
-  release(largest)
-  largest.stop(
-    new NightshiftError('NS_E_IMAGE', 'the image has more files than this machine has memory for at the moment', {
-      remedy: 'try again later, or build the image with fewer files'
-    })
-  )
+function hold(holder: Stop, scope: string | symbol, bytes: number): void {
+  memory.hold(holder, scope, bytes)
+  for (const stop of memory.evict(MOST_BYTES, 'largest'))
+    stop(
+      new NightshiftError('NS_E_IMAGE', 'the image has more files than this machine has memory for at the moment', {
+        remedy: 'try again later, or build the image with fewer files'
+      })
+    )
 }

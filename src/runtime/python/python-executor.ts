@@ -1,3 +1,4 @@
+import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
@@ -8,7 +9,6 @@ import type { RunnerProcess } from '../sandbox/runner-process.ts'
 import { TaskSession } from '../sandbox/task-session.ts'
 import { inMemory, selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
-import { Slots } from '../../util/waiting-line.ts'
 import { inputBytes } from '../task-layout.ts'
 import { type InterpreterPool, openInterpreterPool, type PythonExecutorOptions } from './interpreter-pool.ts'
 
@@ -33,13 +33,13 @@ const SELF_TEST_PROGRAM =
 class PythonExecutor implements Executor {
   readonly platform = 'python-wasm'
   readonly isolation: RunnerIsolation
-  readonly #slots: Slots
+  readonly #slots: Limiter
   readonly #tasks = new RunningTasks()
   readonly #pool: Promise<InterpreterPool>
 
   constructor(options: PythonExecutorOptions, isolation: RunnerIsolation) {
     this.isolation = isolation
-    this.#slots = new Slots(options.slots)
+    this.#slots = new Limiter(options.slots)
     this.#pool = openInterpreterPool(options, isolation, this.#tasks.signal)
     this.#pool.catch(() => undefined)
   }
@@ -74,7 +74,8 @@ class PythonExecutor implements Executor {
   async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
     if (inputBytes(task) > task.limits.memoryMiB * 1024 * 1024)
       return withoutRun(memoryFailure(task.limits, 'its input alone is larger'))
-    if (!(await this.#slots.acquire(io.signal))) return withoutRun(cancelledFailure())
+    const release = await this.#slots.acquire({ signal: io.signal })
+    if (release === undefined) return withoutRun(cancelledFailure())
     try {
       for (let left = MAX_INTERPRETERS - 1; ; left--) {
         const outcome = await this.#tryInterpreter(task, io, left > 0)
@@ -84,7 +85,7 @@ class PythonExecutor implements Executor {
       if (error instanceof NightshiftError) throw error
       return withoutRun(io.signal.aborted ? cancelledFailure() : sandboxFailure(errorMessage(error)))
     } finally {
-      this.#slots.release()
+      release()
     }
   }
 

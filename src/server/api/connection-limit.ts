@@ -1,4 +1,5 @@
 import type { Server, Socket } from 'node:net'
+import { Limiter } from '../../limits/limiter.ts'
 import { closeByReset } from '../../util/http/close-by-reset.ts'
 import { mostOwnFiles } from '../../util/open-files.ts'
 
@@ -24,10 +25,9 @@ const nameOf = ({ remoteAddress, remotePort, localAddress, localPort }: Ends): s
  * the connections, and where users have too many together, the one who has most loses one.
  */
 export class ConnectionLimit {
-  /** by name, each with those among which it counts */
-  readonly #open = new Map<string, { readonly socket: Socket; among: Set<Socket> }>()
+  readonly #open = new Map<string, Socket>()
   readonly #strangers = new Set<Socket>()
-  readonly #known = new Map<string, Set<Socket>>()
+  readonly #users = new Limiter<Socket>()
   #count = 0
   #most = MOST
 
@@ -40,20 +40,18 @@ export class ConnectionLimit {
    * @param who the id of a user; undefined until the request has shown a valid token
    */
   know(ends: Ends, who: string | undefined): void {
-    const connection = this.#open.get(nameOf(ends))
-    if (connection === undefined || connection.socket.destroyed) return
-    const own = who === undefined ? this.#strangers : (this.#known.get(who) ?? new Set<Socket>())
-    // a stranger gets no younger by asking
-    if (own === connection.among) return
-    connection.among.delete(connection.socket)
-    connection.among = own.add(connection.socket)
-    if (who === undefined) return
-    this.#known.set(who, own)
-    for (const [user, { size }] of this.#known) if (size === 0) this.#known.delete(user)
-    if (own.size > MOST_OF_ONE) return endOldest(own)
-    const users = [...this.#known.values()]
-    if (users.reduce((sum, { size }) => sum + size, 0) > MOST_OF_USERS)
-      endOldest(users.reduce((most, other) => (other.size > most.size ? other : most)))
+    const socket = this.#open.get(nameOf(ends))
+    if (socket === undefined || socket.destroyed) return
+    if (who === undefined) {
+      this.#users.release(socket)
+      this.#strangers.add(socket)
+      return
+    }
+    this.#strangers.delete(socket)
+    this.#users.hold(socket, who)
+    // A user with over half of the connections is the largest, and so the one who loses a connection.
+    const maxTotal = this.#users.used(who) > MOST_OF_ONE ? this.#users.total - 1 : MOST_OF_USERS
+    for (const evicted of this.#users.evict(maxTotal, 'oldest')) evicted.destroy()
   }
 
   /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */
@@ -64,14 +62,15 @@ export class ConnectionLimit {
 
   #add(socket: Socket): void {
     const name = nameOf(socket)
-    const connection = { socket, among: this.#strangers.add(socket) }
-    this.#open.set(name, connection)
+    this.#strangers.add(socket)
+    this.#open.set(name, socket)
     // the last answers of a server that closes are still to arrive
     closeByReset(socket, () => this.#most > 0)
     socket.once('close', () => {
       this.#count--
-      connection.among.delete(socket)
-      if (this.#open.get(name) === connection) this.#open.delete(name)
+      this.#strangers.delete(socket)
+      this.#users.release(socket)
+      if (this.#open.get(name) === socket) this.#open.delete(name)
     })
     if (++this.#count > this.#most) endOldest(this.#strangers)
   }

@@ -1,7 +1,7 @@
 import { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import pLimit, { type LimitFunction } from 'p-limit'
+import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { OWNER } from '../service/people.ts'
 
@@ -17,7 +17,7 @@ const MOST_WAITING = 256
  * it. A slow reader keeps its place until it has read all. What comes or goes as a stream keeps no other waiting.
  */
 export function queueRequests(server: FastifyInstance): void {
-  const queues = new Map<string, LimitFunction>()
+  const [reads, writes, largeWrites] = [new Limiter(AT_ONCE), new Limiter(AT_ONCE), new Limiter(1)]
   const ends = new WeakMap<FastifyRequest, () => void>()
   const works = new WeakMap<FastifyRequest, unknown>()
   server.addHook('onRoute', route => {
@@ -34,14 +34,12 @@ export function queueRequests(server: FastifyInstance): void {
     if (id === OWNER || request.routeOptions.config.isStream === true) return
     // a command may wait for an image for minutes
     const isLong = longestBody(request) > LONG_BODY_BYTES
-    const name = `${isLong ? 'long commands' : request.method === 'GET' ? 'questions' : 'commands'} of ${id}`
-    const queue = queues.get(name) ?? pLimit(isLong ? 1 : AT_ONCE)
-    queues.set(name, queue)
+    const limiter = isLong ? largeWrites : request.method === 'GET' ? reads : writes
     const { socket } = request.raw
     const { timeout = 0 } = socket
     // nothing is read meanwhile, so the client is not to blame for the silence
     if (socket instanceof Socket) socket.setTimeout(0)
-    const end = await placeIn(queue)
+    const end = await placeIn(limiter, id)
     if (raw.destroyed) {
       end()
       throw clientGone()
@@ -59,15 +57,14 @@ export function queueRequests(server: FastifyInstance): void {
 const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client has gone')
 
 /** Waits for a place in a queue, and returns what gives it back. */
-async function placeIn(queue: LimitFunction): Promise<() => void> {
-  if (queue.pendingCount >= MOST_WAITING)
+async function placeIn(limiter: Limiter, user: string): Promise<() => void> {
+  if (limiter.waiting(user) >= MOST_WAITING)
     throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user wait already`, {
       remedy: 'ask again when the earlier ones are answered'
     })
-  return await new Promise(begin => {
-    // not at once: hundreds of requests that came together would be answered before anything else runs
-    void queue(async () => await new Promise<void>(end => begin(() => void setImmediate(end))))
-  })
+  const release = await limiter.acquire({ scope: user })
+  // not at once: hundreds of requests that came together would be answered before anything else runs
+  return () => void setImmediate(release)
 }
 
 /** Bytes of a body that has still to be read, at the most. */
@@ -80,15 +77,14 @@ function longestBody({ headers, routeOptions }: FastifyRequest): number {
  * reads them, however slowly.
  */
 export class ReadQueues {
-  readonly #atOnce: number
-  readonly #queues = new Map<string, LimitFunction>()
+  readonly #limiter: Limiter
 
   constructor(atOnce: number) {
-    this.#atOnce = atOnce
+    this.#limiter = new Limiter(atOnce)
   }
 
   async *of<T>(user: string, items: () => AsyncIterable<T>): AsyncGenerator<T> {
-    const end = await this.#placeOf(user)
+    const end = await placeIn(this.#limiter, user)
     try {
       yield* items()
     } finally {
@@ -97,13 +93,7 @@ export class ReadQueues {
   }
 
   async whole<T>(user: string, read: () => Promise<T>): Promise<T> {
-    const end = await this.#placeOf(user)
+    const end = await placeIn(this.#limiter, user)
     return await read().finally(end)
-  }
-
-  async #placeOf(user: string): Promise<() => void> {
-    const queue = this.#queues.get(user) ?? pLimit(this.#atOnce)
-    this.#queues.set(user, queue)
-    return await placeIn(queue)
   }
 }

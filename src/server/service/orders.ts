@@ -1,6 +1,7 @@
 import { createHmac } from 'node:crypto'
 import type { JobAccess } from '../../coordinator/access/jobs.ts'
 import { inputNotUploaded, type RequireRight } from '../../coordinator/io/submit.ts'
+import { Limiter } from '../../limits/limiter.ts'
 import { kindOf } from '../../model/address.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { AssemblyChange, Submission } from '../../model/job.ts'
@@ -8,7 +9,6 @@ import type { Clock, Random, Store } from '../../model/services.ts'
 import { newJobId } from '../../model/task.ts'
 import { notWritable } from '../../data/sources/http.ts'
 import { compacted, memoryOf } from '../../util/json-memory.ts'
-import { Turns } from '../../util/waiting-line.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import type { People } from './people.ts'
 import type { User } from './records.ts'
@@ -58,7 +58,7 @@ export class Orders {
   /** orders that are being stored or started */
   readonly #busy = new Set<Order>()
   /** by user and id: a change that is stored beside another would undo it */
-  readonly #changes = new Turns()
+  readonly #changes = new Limiter(1)
 
   private constructor(context: OrderContext) {
     this.#context = context
@@ -173,8 +173,10 @@ export class Orders {
   async change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
     requireSource(change)
     const whole = this.#draft(user, id).id
-    const endTurn = await this.#changes.take(`${user.id} ${whole}`, new AbortController().signal)
-    return await this.#change(user, whole, change, requireRight).finally(endTurn)
+    return await this.#changes.run(
+      `${user.id} ${whole}`,
+      async () => await this.#change(user, whole, change, requireRight)
+    )
   }
 
   async #change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {

@@ -2,6 +2,7 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { RemoteStore } from '../../data/sources/store-types.ts'
@@ -9,14 +10,13 @@ import { LIMITS } from '../../model/limits.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { whileOwn } from '../../fs/same-owners.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { Turns } from '../../util/waiting-line.ts'
 
 /** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
 export class Uploads {
   readonly #dir: () => string
   readonly #reserve: DiskReserve
   /** by id: a file that is made after its removal would be that of the next job with this id, which users choose */
-  readonly #turns = new Turns()
+  readonly #turns = new Limiter(1)
 
   constructor(dir: string) {
     this.#dir = whileOwn(dir)
@@ -62,8 +62,7 @@ export class Uploads {
   }
 
   async #inTurn<T>(jobId: string, work: () => Promise<T>): Promise<T> {
-    const endTurn = await this.#turns.take(jobId, new AbortController().signal)
-    return await work().finally(endTurn)
+    return await this.#turns.run(jobId, work)
   }
 
   /** A job's file as a place to read its input from. */

@@ -3,11 +3,10 @@ import { Duplex } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { TLSSocket } from 'node:tls'
 import { buildConnector } from 'undici'
-import { BoundedMap } from '../bounded-map.ts'
+import { RateLimiter } from '../../limits/rate.ts'
 import { rest } from '../breaks.ts'
 import { closeByReset, resetAtClose } from './close-by-reset.ts'
 import type { Tunnel } from './proxy.ts'
-import { TokenBucket } from '../token-bucket.ts'
 
 /** Longest time until a connection is encrypted, milliseconds. */
 const HANDSHAKE_MS = 10_000
@@ -142,17 +141,16 @@ export function connectInTurns(
 const STALL_MS = 100
 /** A site has so many milliseconds for such pieces. With turns alone, all other handshakes would be too late. */
 const STALLS = { perSecond: 10, atOnce: 1000 }
-const stalls = new BoundedMap<string, TokenBucket>(4096)
+const stalls = new RateLimiter(STALLS)
 
 function countStall(site: string, ms: number): void {
   if (ms <= STALL_MS) return
-  const left = stalls.get(site) ?? new TokenBucket(STALLS.perSecond, STALLS.atOnce, performance.now())
-  left.take(ms, performance.now())
-  stalls.set(site, left)
+  const now = performance.now()
+  stalls.of(site, now).take(ms, now)
 }
 
 function isInDebt(site: string): boolean {
-  return (stalls.get(site)?.take(0, performance.now()) ?? 0) > 0
+  return stalls.isExceeded(site, performance.now())
 }
 
 /** Pieces share a turn until it has taken so long, milliseconds: on a busy node, turns are too few for one each. */

@@ -1,3 +1,5 @@
+import { BoundedMap } from '../util/bounded-map.ts'
+
 /** What would take longer to pay back is forgiven: others at the address of a stranger wait for its debt, too. */
 const MOST_DEBT_MS = 5 * 60_000
 
@@ -47,5 +49,38 @@ export class TokenBucket {
   #refill(now: number): void {
     this.#tokens = Math.min(this.#burst, this.#tokens + Math.max(0, now - this.#at) * this.#perMs)
     this.#at = now
+  }
+}
+
+export interface RateLimit {
+  readonly perSecond: number
+  /** the burst size */
+  readonly atOnce: number
+}
+
+/** One token bucket per scope. Beyond `maxScopes` the least recently charged scope is forgotten. */
+export class RateLimiter {
+  readonly #rate: RateLimit
+  readonly #buckets: BoundedMap<string, TokenBucket>
+
+  constructor(rate: RateLimit, maxScopes = 4096) {
+    this.#rate = rate
+    this.#buckets = new BoundedMap(maxScopes)
+  }
+
+  /** The bucket to charge: with `tryTake` to reject on overflow, with `take` to wait. */
+  of(scope: string, now: number): TokenBucket {
+    const bucket = this.#buckets.get(scope) ?? new TokenBucket(this.#rate.perSecond, this.#rate.atOnce, now)
+    this.#buckets.set(scope, bucket)
+    return bucket
+  }
+
+  /** Whether a scope has taken more than its rate allows. Does not count as a charge. */
+  isExceeded(scope: string, now: number): boolean {
+    return (this.#buckets.get(scope)?.take(0, now) ?? 0) > 0
+  }
+
+  clear(): void {
+    this.#buckets.clear()
   }
 }

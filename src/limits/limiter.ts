@@ -1,0 +1,151 @@
+/** Who is charged: a subnet, host, peer, user or job. `undefined` is the scope of a resource that is not divided. */
+type LimitScope = string | symbol | undefined
+
+/** Ends a reservation. Further calls do nothing. */
+export type ReleaseReservation = () => void
+
+interface Reservation<Holder> {
+  readonly holder: Holder
+  readonly scope: LimitScope
+  amount: number
+}
+
+/**
+ * Accounts for one resource by scope. Amounts are integers. The method chooses the overflow policy:
+ *
+ * - reject: `tryReserve` fails while the scope is full.
+ * - wait: `acquire` and `run` queue in FIFO order. A full scope never delays another.
+ * - evict: `hold` always succeeds, and `evict` reclaims from the scope that uses most. This suits resources shared by
+ *   untrusted peers, where the other policies would let early arrivals lock everyone else out.
+ */
+export class Limiter<Holder = never> {
+  readonly #perScope: number
+  readonly #used = new Map<LimitScope, number>()
+  readonly #queues = new Map<LimitScope, Set<(release: ReleaseReservation) => void>>()
+  /** oldest first */
+  readonly #held = new Map<Holder, Reservation<Holder>>()
+  #total = 0
+
+  constructor(perScope = Infinity) {
+    this.#perScope = perScope
+  }
+
+  get total(): number {
+    return this.#total
+  }
+
+  /** The number of scopes that use anything. */
+  get activeScopes(): number {
+    return this.#used.size
+  }
+
+  used(scope?: LimitScope): number {
+    return this.#used.get(scope) ?? 0
+  }
+
+  waiting(scope?: LimitScope): number {
+    return this.#queues.get(scope)?.size ?? 0
+  }
+
+  tryReserve(scope?: LimitScope, amount = 1): ReleaseReservation | undefined {
+    if (this.used(scope) + amount > this.#perScope) return undefined
+    this.#charge(scope, amount)
+    let isReleased = false
+    return () => {
+      if (isReleased) return
+      isReleased = true
+      this.#charge(scope, -amount)
+    }
+  }
+
+  /** Waits for one unit. Resolves with undefined if the signal aborts first. */
+  acquire(request: { scope: LimitScope; signal?: never }): Promise<ReleaseReservation>
+  acquire(request: { scope?: LimitScope; signal: AbortSignal }): Promise<ReleaseReservation | undefined>
+  async acquire(request: { scope?: LimitScope; signal?: AbortSignal }): Promise<ReleaseReservation | undefined> {
+    const { scope, signal } = request
+    if (signal?.aborted === true) return undefined
+    return this.tryReserve(scope) ?? (await this.#enqueue(scope, signal))
+  }
+
+  /** Holds one unit while `work` runs. Starts it synchronously if the scope is not full. */
+  async run<T>(scope: LimitScope, work: () => Promise<T>): Promise<T> {
+    const release = this.tryReserve(scope) ?? (await this.acquire({ scope }))
+    try {
+      return await work()
+    } finally {
+      release()
+    }
+  }
+
+  /** Sets the evictable amount of a holder. It keeps its age unless its scope changes or the amount drops to 0. */
+  hold(holder: Holder, scope: LimitScope, amount = 1): void {
+    const held = this.#held.get(holder)
+    if (held !== undefined && held.scope === scope && amount > 0) {
+      this.#charge(scope, amount - held.amount)
+      held.amount = amount
+      return
+    }
+    this.release(holder)
+    if (amount === 0) return
+    this.#held.set(holder, { holder, scope, amount })
+    this.#charge(scope, amount)
+  }
+
+  release(holder: Holder): void {
+    const held = this.#held.get(holder)
+    if (held === undefined) return
+    this.#held.delete(holder)
+    this.#charge(held.scope, -held.amount)
+  }
+
+  /** The reservations of the scope that uses most, or of all that tie for it; oldest first. */
+  evictionCandidates(): readonly Readonly<Reservation<Holder>>[] {
+    const held = [...this.#held.values()]
+    const max = held.reduce((max, { scope }) => Math.max(max, this.used(scope)), 0)
+    return held.filter(({ scope }) => this.used(scope) === max)
+  }
+
+  /**
+   * Releases holders until the total fits, each from the scope that then uses most. The caller must stop the holder
+   * that is yielded; whatever else that releases counts before the next one is chosen.
+   * @param order which holder of that scope goes first
+   */
+  *evict(maxTotal: number, order: 'oldest' | 'largest'): Generator<Holder> {
+    while (this.#total > maxTotal && this.#held.size > 0) {
+      const { holder } = this.evictionCandidates().reduce((chosen, next) =>
+        order === 'largest' && next.amount > chosen.amount ? next : chosen
+      )
+      this.release(holder)
+      yield holder
+    }
+  }
+
+  #enqueue(scope: LimitScope, signal: AbortSignal | undefined): Promise<ReleaseReservation | undefined> {
+    return new Promise(resolve => {
+      const queue = this.#queues.get(scope) ?? new Set()
+      const settle = (release?: ReleaseReservation): void => {
+        queue.delete(settle)
+        if (queue.size === 0) this.#queues.delete(scope)
+        signal?.removeEventListener('abort', onAbort)
+        resolve(release)
+      }
+      const onAbort = (): void => settle()
+      signal?.addEventListener('abort', onAbort)
+      this.#queues.set(scope, queue.add(settle))
+    })
+  }
+
+  #charge(scope: LimitScope, change: number): void {
+    const used = this.used(scope) + change
+    this.#total += change
+    // Peers can invent scopes, so an idle one must cost no memory.
+    if (used === 0) this.#used.delete(scope)
+    else this.#used.set(scope, used)
+    if (change >= 0) return
+    for (const grant of this.#queues.get(scope) ?? []) {
+      const release = this.tryReserve(scope)
+      if (release === undefined) return
+      grant(release)
+    }
+  }
+}
