@@ -1,4 +1,3 @@
-import { randomInt } from 'node:crypto'
 import { createWriteStream } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,7 +5,6 @@ import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import { runChaos } from '../cluster/chaos/chaos-run.ts'
 import type { InflictedFault } from '../cluster/chaos/inflicted-faults.ts'
-import type { Cast, ChaosOptions } from '../cluster/chaos/plan.ts'
 import type { PrepareRequest, Request } from '../cluster/chaos/compare-results.ts'
 import { type ChaosReport, type ChaosVerdict, verdictOf, type WorkerRow } from '../cluster/chaos/report.ts'
 import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
@@ -16,11 +14,15 @@ import { measureBaseline } from '../compat/cli/baseline.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { requireTrustToRun, warnOfApps } from './consent.ts'
-import { type JobOptions, withJobOptions } from './job/job-options.ts'
+import type { JobOptions } from '../sdk/jobs/options.ts'
+import { withJobOptions } from './job/job-options.ts'
 import { prepareJob, uploadJob } from '../sdk/jobs/prepare-job.ts'
 import { JobProgress } from './job/job-progress.ts'
 import { numberIn, type Run, wholeIn } from './options.ts'
-import { colours, EXIT, type Format, formatDuration, print, printJson, printRows, say } from './output.ts'
+import { colours, EXIT, type Format, print, printJson, printRows, say } from './output.ts'
+import { formatDuration } from '../util/format.ts'
+import { type ChaosSettings, chaosOptions } from '../cluster/chaos/settings.ts'
+import { TERMINAL } from './terminal.ts'
 
 export function defineChaos(chaos: Command, run: Run): void {
   const some = wholeIn(0, 100)
@@ -61,24 +63,8 @@ Examples
     .action(run(runChaosCommand))
 }
 
-interface ChaosCommand extends JobOptions {
+interface ChaosCommand extends JobOptions, ChaosSettings {
   readonly chunks?: number
-  readonly workers?: number
-  readonly liars?: number
-  readonly onOff?: number
-  readonly secretive?: number
-  readonly flaky?: number
-  readonly slow?: number
-  readonly partitioned?: number
-  readonly killed?: number
-  readonly frozen?: number
-  readonly killCoordinator?: number
-  readonly latency?: number
-  readonly jitter?: number
-  readonly bandwidth?: number
-  readonly resets?: number
-  readonly seed?: number
-  readonly duration: number
   readonly keep?: string
   readonly baseline?: boolean
   readonly output: Format
@@ -120,7 +106,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
   const files = await throwAwayFolder()
   const progress = new JobProgress()
   try {
-    const job = await prepareJob({
+    const job = await prepareJob(TERMINAL, {
       retries: RETRIES,
       runsHere: true,
       ...command,
@@ -129,7 +115,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
         : await rereadableInput(command, files))
     })
     if (!isSample) await requireTrustToRun([job.app, job.partitioner, job.assembler])
-    const prepare: PrepareRequest = async (api, signal) => (await uploadJob(api, job, signal)) as Request
+    const prepare: PrepareRequest = async (api, signal) => (await uploadJob(TERMINAL, api, job, signal)) as Request
     const quietMs = command.baseline === true ? await measureBaseline(options, prepare, stop.signal) : undefined
     const report = await runChaos(
       {
@@ -152,49 +138,6 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
     process.off('SIGINT', onSignal)
     process.off('SIGTERM', onSignal)
     await rm(files, { recursive: true, force: true })
-  }
-}
-
-/** Workers without any fault, when the number of workers is not given. */
-const HONEST_WORKERS = 2
-/** The faults when none is named. */
-const USUAL_FAULTS = {
-  liars: 1,
-  flaky: 1,
-  slow: 1,
-  partitioned: 1,
-  killed: 1,
-  frozen: 1,
-  latency: 20,
-  jitter: 20,
-  resets: 1
-} as const
-
-function chaosOptions(command: ChaosCommand): ChaosOptions {
-  const namesFault = Object.keys(USUAL_FAULTS)
-    .concat('onOff', 'secretive', 'killCoordinator', 'bandwidth', 'workers')
-    .some(name => command[name as keyof ChaosCommand] !== undefined)
-  const wanted: Partial<ChaosCommand> = namesFault ? command : { ...command, ...USUAL_FAULTS }
-  const cast: Cast = {
-    liar: wanted.liars ?? 0,
-    'on-off': wanted.onOff ?? 0,
-    secretive: wanted.secretive ?? 0,
-    flaky: wanted.flaky ?? 0,
-    slow: wanted.slow ?? 0,
-    partitioned: wanted.partitioned ?? 0,
-    killed: wanted.killed ?? 0,
-    frozen: wanted.frozen ?? 0
-  }
-  return {
-    seed: command.seed ?? randomInt(2 ** 32),
-    workers: command.workers ?? Object.values(cast).reduce((sum, count) => sum + count, HONEST_WORKERS),
-    cast,
-    coordinatorKills: wanted.killCoordinator ?? 0,
-    latencyMs: wanted.latency ?? 0,
-    jitterMs: wanted.jitter ?? 0,
-    bandwidth: (wanted.bandwidth ?? 0) * 1024,
-    resetsPerMinute: wanted.resets ?? 0,
-    durationMs: command.duration * 1000
   }
 }
 

@@ -4,7 +4,8 @@ import { locationOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, formatBytes, printResult } from './output.ts'
+import { type CommandOptions, printResult } from './output.ts'
+import { formatBytes } from '../util/format.ts'
 
 export function define(datasource: Command, run: Run): void {
   withCoordinator(

@@ -15,7 +15,8 @@ import { imageTools } from '../sdk/images.ts'
 import { TERMINAL } from './terminal.ts'
 import { Leaving } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
-import { type CommandOptions, EXIT, formatBytes, printResult, saveOrPrint, printRows, say } from './output.ts'
+import { type CommandOptions, EXIT, printResult, saveOrPrint, printRows, say } from './output.ts'
+import { formatBytes } from '../util/format.ts'
 import { withByteProgress } from './progress.ts'
 
 export function define(image: Command, run: Run): void {

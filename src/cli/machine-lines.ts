@@ -1,7 +1,7 @@
 import type { ServedWorkerStatus } from '../server/api/worker.ts'
 import { counted } from '../model/words.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
-import { formatBytes, formatDuration, present, reasonText } from './output.ts'
+import { formatBytes, formatDuration, present, reasonText } from '../util/format.ts'
 
 /** What the worker of this machine lends, or why it lends nothing now. */
 export function workerLine(status: (WorkerStatus & Pick<ServedWorkerStatus, 'failedSelfTests'>) | undefined): string {

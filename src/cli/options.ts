@@ -1,7 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import ms from 'ms'
 import type { StringValue } from 'ms'
-import { NightshiftError } from '../model/errors.ts'
+import ms from 'ms'
 
 /** What a command does with its arguments and options. Returns the exit code; nothing means 0. */
 type Action = (...args: never[]) => Promise<number | void>
@@ -67,20 +66,4 @@ export function someTime(text: string): number {
 /** Collects the values of an option that may be repeated. */
 export function repeatable(value: string, before: readonly string[] | undefined): readonly string[] {
   return [...(before ?? []), value]
-}
-
-/** The two parts of `name=value`. */
-export function pairOf(text: string): readonly [name: string, value: string] {
-  const at = text.indexOf('=')
-  if (at > 0) return [text.slice(0, at), text.slice(at + 1)]
-  throw new NightshiftError('NS_E_USAGE', `"${text}" is not a parameter`, { remedy: 'write name=value' })
-}
-
-/** The value of a `key=value` option: JSON where it parses as such, else plain text. */
-export function jsonOrText(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
-  }
 }

@@ -25,7 +25,7 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   status: ['what this node does and why: a coordinator, or a worker', async () => await import('./node/status.ts')],
   doctor: [
     'check a node and its machine, with what to do about what is wrong; also while it does not run',
-    async () => await import('./doctor/doctor.ts')
+    async () => await import('./doctor.ts')
   ],
   job: ['run and follow jobs', async () => await import('./job/job.ts')],
   app: ['make, test and push apps', async () => await import('./app/app.ts')],
@@ -39,14 +39,14 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   config: ["what a worker's owner allows on the machine", async () => await import('./node/config.ts')],
   service: [
     'a node that runs by itself: a systemd user unit, or a launchd agent',
-    async () => await import('./service/service.ts')
+    async () => await import('./service.ts')
   ],
   wallet: ['accounts, payments and who owes whom', async () => await import('./ledger/wallet.ts')],
   ledger: [
     'check, export and repair the ledger of a coordinator, or the receipts of a worker',
     async () => await import('./ledger/ledger.ts')
   ],
-  receipt: ['proof of what was done and paid, for anyone to check', async () => await import('./receipt/receipt.ts')],
+  receipt: ['proof of what was done and paid, for anyone to check', async () => await import('./receipt.ts')],
   cluster: ['a local cluster to test with, of real processes', async () => await import('./cluster.ts')],
   key: [
     'API keys of people and programs, and the key of a private network',

@@ -1,6 +1,7 @@
 import type { WriteStream } from 'node:tty'
 import { createLogUpdate } from 'log-update'
-import { colours, formatBytes, printable, say } from './output.ts'
+import { colours, printable, say } from './output.ts'
+import { formatBytes } from '../util/format.ts'
 
 /** The text at the end of a terminal, replaced whenever it changes. */
 export class LiveText {

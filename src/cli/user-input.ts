@@ -3,12 +3,12 @@ import { basename, dirname } from 'node:path'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
-import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { placeBehindLink } from '../fs/folder-files.ts'
 import { checkHardLinks } from '../fs/hard-links.ts'
-import { fileBytes, fileText, OF_SHELL } from '../fs/other-users.ts'
-import { linesIn } from '../fs/text-lines.ts'
+import { OF_SHELL } from '../fs/other-users.ts'
 import { say } from './output.ts'
+import { givenText } from '../fs/read-text.ts'
 
 /**
  * Whether the name of a block means a folder. A bare one may mean a pushed or built-in block too, and in /tmp any user
@@ -20,45 +20,6 @@ export async function namesFolder(name: string): Promise<boolean> {
   if (/^\.|[/\\]/.test(name) || [0, process.getuid?.(), (await stat('.')).uid].includes(entry.uid)) return true
   say(`the folder ${name} here belongs to another user and is not used; if you mean it, write ./${name}`)
   return false
-}
-
-/** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
-export async function givenText(file: string): Promise<string> {
-  return await fileText(file).catch((error: unknown) => {
-    throw error instanceof NightshiftError ? error : unreadable(file, error)
-  })
-}
-
-/**
- * The lines of a file from elsewhere without their ends, and what follows the last end unless it is empty.
- * @throws `fault` for a line of more characters than `most`, and for bytes that are not UTF-8
- */
-export async function* givenLines(
-  file: string,
-  most: number,
-  fault: 'NS_E_LEDGER' | 'NS_E_RECEIPT'
-): AsyncGenerator<string> {
-  const check = (line: string): void => {
-    if (line.length > most) throw new NightshiftError(fault, `it has a line of more than ${most} characters`)
-  }
-  try {
-    yield* linesIn(decoded(fileBytes(file)), check)
-  } catch (error) {
-    if (error instanceof NightshiftError) throw error
-    if (error instanceof TypeError) throw new NightshiftError(fault, 'it contains bytes that are not text')
-    throw unreadable(file, error)
-  }
-}
-
-async function* decoded(data: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
-  // fatal, because a replacement character would hide bytes that are not UTF-8
-  const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
-  for await (const bytes of data) yield decoder.decode(bytes, { stream: true })
-  yield decoder.decode()
-}
-
-export function unreadable(file: string, error: unknown): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', `cannot read ${file}: ${errorMessage(error)}`)
 }
 
 /** Reads a secret from a file, at the terminal without showing it, or from standard input: never from an argument. */

@@ -16,6 +16,7 @@ import type { Template } from '../../src/model/block.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 import { logInElsewhere } from '../support/login-elsewhere.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const KIT = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
 
@@ -137,8 +138,8 @@ it('nor does a job of own machines whose result goes to an address, which may be
   const { signal } = new AbortController()
   const shared = normaliseTemplate({ id: 'shared', app: 'theirs', dataDestination: locationOf(bucket) }, 'shared')
   const command = async (input: string, out?: string, template?: Template) => {
-    const job = await prepareJob({ app: 'theirs@1.0', input, trust: 'private', out })
-    return (await uploadJob(client, { ...job, template }, signal)).files
+    const job = await prepareJob(TERMINAL, { app: 'theirs@1.0', input, trust: 'private', out })
+    return (await uploadJob(TERMINAL, client, { ...job, template }, signal)).files
   }
   const program = async (more: object) =>
     await requestOf(client, { app: 'theirs', input, config: { trust: 'private' }, ...more })
@@ -246,7 +247,12 @@ it('nor a template behind such a link, as its parameters and places for data may
   await runCommand(['', '', 'template', 'push', own])
   expect(asked).toEqual(['/v1/dev/templates'])
   const request = async (template: string, isElsewhere: boolean) =>
-    await uploadJob({ isElsewhere } as Nightshift, await prepareJob({ template }), new AbortController().signal)
+    await uploadJob(
+      TERMINAL,
+      { isElsewhere } as Nightshift,
+      await prepareJob(TERMINAL, { template }),
+      new AbortController().signal
+    )
   await expect(request(theirs, true)).rejects.toThrow('by a link')
   expect(await request(own, true)).toMatchObject({ dataSource })
   expect(await request(theirs, false)).toMatchObject({ dataSource })

@@ -34,6 +34,7 @@ import { openSource } from '../../src/data/sources/input-files.ts'
 import { checkOwner, fileBytes, isLedAway, openChecked, withHeldFolder } from '../../src/fs/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const OF_THEM = /another user/
 const canMount = spawnSync('unshare', ['-Urm', 'true']).status === 0
@@ -236,7 +237,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
       await saveBelow({ path: 'result', data: Readable.from(['good']) }, out)
       return { outcome: { ok: true } as TaskOutcome, files: [{ path: 'result', size: 4 }] }
     }
-    await runRepeatedly({ run } as BlockSandbox, {} as Manifest, { params: {}, input: [], out: team }, 1)
+    await runRepeatedly(TERMINAL, { run } as BlockSandbox, {} as Manifest, { params: {}, input: [], out: team }, 1)
     expect(await readFile(join(team, 'private/notes'), 'utf8')).toBe('mine')
     expect(await readFile(join(team, 'result'), 'utf8')).toBe('good')
   })

@@ -5,6 +5,7 @@ import { blockOrTag } from '../../src/sdk/jobs/prepare-job.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const THEM = 65534
 
@@ -33,7 +34,7 @@ describe.runIf(process.getuid?.() === 0)('a folder that another user has put whe
   })
 
   it('gets no input that is meant for a pushed app of its name', async () => {
-    expect(await blockOrTag('hello', 'app')).toBe('hello')
+    expect(await blockOrTag(TERMINAL, 'hello', 'app')).toBe('hello')
     expect(said).toContain('./hello')
   })
 
@@ -43,8 +44,8 @@ describe.runIf(process.getuid?.() === 0)('a folder that another user has put whe
   })
 
   it('is used by its path, and in a folder of theirs', async () => {
-    expect(await blockOrTag('./hello', 'app')).toMatchObject({ dir: './hello' })
+    expect(await blockOrTag(TERMINAL, './hello', 'app')).toMatchObject({ dir: './hello' })
     await chown('.', THEM, THEM)
-    expect(await blockOrTag('hello', 'app')).toMatchObject({ dir: 'hello' })
+    expect(await blockOrTag(TERMINAL, 'hello', 'app')).toMatchObject({ dir: 'hello' })
   })
 })

@@ -4,10 +4,11 @@ import { describe, expect, it, vi } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { claimFolder } from '../../src/cli/example/example.ts'
 import { allExamples, copyExample, findExample, prepareExample } from '../../src/sdk/examples/catalog.ts'
-import { checkResult } from '../../src/cli/example/verdict.ts'
+import { checkResult } from '../../src/sdk/examples/check.ts'
 import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const { signal } = new AbortController()
 
@@ -41,7 +42,10 @@ describe('the examples', () => {
     vi.stubEnv('NIGHTSHIFT_CACHE', await folder())
     hear('stderr', () => undefined)
     const example = await findExample('cutting')
-    const places = await Promise.all([prepareExample(example, signal), prepareExample(example, signal)])
+    const places = await Promise.all([
+      prepareExample(TERMINAL, example, signal),
+      prepareExample(TERMINAL, example, signal)
+    ])
     expect(new Set(places).size).toBe(1)
     expect(await readdir(places[0] ?? '')).toContain('input')
     vi.unstubAllEnvs()
@@ -58,7 +62,7 @@ describe('the examples', () => {
 
   it('become an app with a name, an image and engines of its own', async () => {
     const to = join(await folder(), 'My_Reads')
-    await copyExample(await findExample('genomics'), to, signal)
+    await copyExample(TERMINAL, await findExample('genomics'), to, signal)
     const app = await readBlock(to, 'app')
     expect(app.block.manifest).toMatchObject({
       name: 'My_Reads',
@@ -69,6 +73,6 @@ describe('the examples', () => {
       name: 'My_Reads-variants',
       platform_config: { container: 'localhost/my-reads:1' }
     })
-    await expect(copyExample(await findExample('genomics'), to, signal)).rejects.toThrow('exists already')
+    await expect(copyExample(TERMINAL, await findExample('genomics'), to, signal)).rejects.toThrow('exists already')
   })
 })

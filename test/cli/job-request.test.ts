@@ -6,11 +6,12 @@ import { basename, dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { requestOf } from '../../src/sdk/jobs/run-request.ts'
-import type { JobOptions } from '../../src/cli/job/job-options.ts'
+import type { JobOptions } from '../../src/sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { startService } from '../sources/service.ts'
 import { folder } from '../support/folder.ts'
 import { heapBytes } from '../support/memory.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const TEMPLATE = {
   id: 'hello',
@@ -22,7 +23,14 @@ const TEMPLATE = {
 
 it('the name of a job, which its receipt shows, has no password or signature of an address', async () => {
   const nameFor = async (input: string): Promise<unknown> =>
-    (await uploadJob({} as Nightshift, await prepareJob({ app: 'a@1', input }), new AbortController().signal)).name
+    (
+      await uploadJob(
+        TERMINAL,
+        {} as Nightshift,
+        await prepareJob(TERMINAL, { app: 'a@1', input }),
+        new AbortController().signal
+      )
+    ).name
   expect(await nameFor('https://example.org/logs/a.txt?sig=one/secret')).toBe('a@1 on a.txt')
   expect(await nameFor('https://me:secret@example.org')).toBe('a@1 on example.org')
 })
@@ -36,7 +44,7 @@ describe('a job whose app has a template', () => {
     })
 
   it('takes from it what the command line leaves out', async () => {
-    const { partitioner, params } = await prepareJob({ app: await app(), param: ['partitioner.count=7'] })
+    const { partitioner, params } = await prepareJob(TERMINAL, { app: await app(), param: ['partitioner.count=7'] })
     expect(partitioner).toBe('lines')
     expect(params).toEqual({ partitioner: { count: 7 }, app: { width: 3 }, assembler: {} })
   })
@@ -53,9 +61,9 @@ describe('a job whose app has a template', () => {
     })
     const post = async (_: string, body: { manifest: { name: string } }) => ({ hash: body.manifest.name })
     const client = { hasContent: async () => true, post } as unknown as Nightshift
-    const typed = await prepareJob({ app: dir, param: ['app.width=5', 'partitioner.size="8 MiB"'] })
+    const typed = await prepareJob(TERMINAL, { app: dir, param: ['app.width=5', 'partitioner.size="8 MiB"'] })
     for (const job of [
-      await uploadJob(client, typed, new AbortController().signal),
+      await uploadJob(TERMINAL, client, typed, new AbortController().signal),
       await requestOf(client, { app: dir, params: { app: { width: 5 }, partitioner: { size: '8 MiB' } } })
     ]) {
       expect(job).toMatchObject({ app: 'sha256:hello', partitioner: 'lines', assembler: 'sha256:join' })
@@ -69,7 +77,7 @@ describe('a job whose app has a template', () => {
     const list = Array.from({ length: 5000 }, () => ({ 1000: 0 }))
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, params: { app: { list } } }))
     const before = heapBytes()
-    const { params } = await prepareJob({ app: dir })
+    const { params } = await prepareJob(TERMINAL, { app: dir })
     expect(heapBytes() - before).toBeLessThan(20_000_000)
     expect(params.app).toEqual({ list })
   })
@@ -79,10 +87,10 @@ describe('a job whose app has a template', () => {
     const place = { dataSourceDescriptor: 's3', params: { bucketName: 'x', endpoint: 'https://a.b', secretId: 'main' } }
     const template = { ...TEMPLATE, dataSource: place, dataDestination: place }
     await writeFile(join(dir, 'template.json'), JSON.stringify(template))
-    expect(Object.keys((await prepareJob({ app: dir })).template ?? {})).not.toContain('dataDestination')
-    expect((await prepareJob({ app: dir })).template?.dataSource).toBeUndefined()
+    expect(Object.keys((await prepareJob(TERMINAL, { app: dir })).template ?? {})).not.toContain('dataDestination')
+    expect((await prepareJob(TERMINAL, { app: dir })).template?.dataSource).toBeUndefined()
     // one that is named may do so, and that is said
-    const { fromTemplate } = await prepareJob({ app: dir, template: join(dir, 'template.json') })
+    const { fromTemplate } = await prepareJob(TERMINAL, { app: dir, template: join(dir, 'template.json') })
     expect(fromTemplate).toContain('input of s3://x/, result to s3://x/, cut by lines')
   })
 
@@ -91,10 +99,11 @@ describe('a job whose app has a template', () => {
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config: { trust: 'private' } }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
     const sent = async (trust?: string) =>
-      (await uploadJob(client, await prepareJob({ app: dir, trust }), new AbortController().signal)).config
+      (await uploadJob(TERMINAL, client, await prepareJob(TERMINAL, { app: dir, trust }), new AbortController().signal))
+        .config
     expect(await sent()).toEqual({ trust: 'private' })
     expect(await sent('open')).toEqual({ trust: 'open' })
-    expect((await prepareJob({ app: dir })).fromTemplate).toContain('trust private')
+    expect((await prepareJob(TERMINAL, { app: dir })).fromTemplate).toContain('trust private')
     const { config } = await requestOf(client, { app: dir, config: { retries: 1 } })
     expect(config).toEqual({ trust: 'private', retries: 1 })
     const unset = await requestOf(client, { app: dir, config: { trust: undefined } })
@@ -105,8 +114,8 @@ describe('a job whose app has a template', () => {
     const [dir, config] = [await app(), { trust: 'private', isolation: 'namespaces' }]
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
-    const prepared = await prepareJob({ app: dir })
-    expect((await uploadJob(client, prepared, new AbortController().signal)).config).toEqual(config)
+    const prepared = await prepareJob(TERMINAL, { app: dir })
+    expect((await uploadJob(TERMINAL, client, prepared, new AbortController().signal)).config).toEqual(config)
   })
 
   it('keeps to the budget and the checks of a template that is named, and of no other', async () => {
@@ -115,7 +124,14 @@ describe('a job whose app has a template', () => {
     await writeFile(template, JSON.stringify({ ...TEMPLATE, config }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
     const sent = async (options: JobOptions) =>
-      (await uploadJob(client, await prepareJob({ app: dir, ...options }), new AbortController().signal)).config
+      (
+        await uploadJob(
+          TERMINAL,
+          client,
+          await prepareJob(TERMINAL, { app: dir, ...options }),
+          new AbortController().signal
+        )
+      ).config
     expect(await sent({})).toEqual({})
     expect(await sent({ template })).toEqual(config)
     expect(await sent({ template, budget: '1', confidence: 99.9 })).toEqual({
@@ -123,7 +139,9 @@ describe('a job whose app has a template', () => {
       maxPrice: '0.1',
       confidence: 99.9
     })
-    expect((await prepareJob({ app: dir, template })).fromTemplate).toContain('budget 2, maxPrice 0.1, replicas 3')
+    expect((await prepareJob(TERMINAL, { app: dir, template })).fromTemplate).toContain(
+      'budget 2, maxPrice 0.1, replicas 3'
+    )
   })
 
   it('is run as the stored template says that is named, whatever lies here or in the app', async () => {
@@ -135,7 +153,9 @@ describe('a job whose app has a template', () => {
     const before = process.cwd()
     process.chdir(dir)
     onTestFinished(() => process.chdir(before))
-    await expect(prepareJob({ template: 'nightly', data: dir })).rejects.toMatchObject({ code: 'NS_E_NO_COORDINATOR' })
+    await expect(prepareJob(TERMINAL, { template: 'nightly', data: dir })).rejects.toMatchObject({
+      code: 'NS_E_NO_COORDINATOR'
+    })
   })
 
   it('is the one that was pushed where its version is named, whatever folder lies here', async () => {
@@ -145,8 +165,8 @@ describe('a job whose app has a template', () => {
     process.chdir(dirname(dir))
     try {
       const tag = `${basename(dir)}@1.0`
-      expect((await prepareJob({ app: tag })).app).toBe(tag)
-      expect((await prepareJob({ app: `./${tag}` })).app).toMatchObject({ dir: `./${tag}` })
+      expect((await prepareJob(TERMINAL, { app: tag })).app).toBe(tag)
+      expect((await prepareJob(TERMINAL, { app: `./${tag}` })).app).toMatchObject({ dir: `./${tag}` })
     } finally {
       process.chdir(before)
       await rename(`${dir}@1.0`, dir)
@@ -159,7 +179,7 @@ describe('a job whose app has a template', () => {
     await rename(await app(), join(here, hash))
     process.chdir(here)
     onTestFinished(() => process.chdir(before))
-    expect((await prepareJob({ app: hash })).app).toBe(hash)
+    expect((await prepareJob(TERMINAL, { app: hash })).app).toBe(hash)
   })
 
   it('is no folder of this machine where a template of the coordinator names it', async () => {
@@ -170,8 +190,8 @@ describe('a job whose app has a template', () => {
     try {
       const { port } = server.address() as AddressInfo
       const data = await folder({ 'api.json': { url: `http://127.0.0.1:${port}`, token: 'token' } })
-      expect(await prepareJob({ template: 'theirs', data })).toMatchObject({ app: dir, partitioner: dir })
-      expect(await prepareJob({ template: 'theirs', data, app: dir })).toMatchObject({ app: { dir } })
+      expect(await prepareJob(TERMINAL, { template: 'theirs', data })).toMatchObject({ app: dir, partitioner: dir })
+      expect(await prepareJob(TERMINAL, { template: 'theirs', data, app: dir })).toMatchObject({ app: { dir } })
     } finally {
       server.closeAllConnections()
       server.close()
@@ -185,13 +205,18 @@ describe('a job whose app has a template', () => {
     vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': { url: endpoint, token: 'token' } }))
     for (const name of ['NIGHTSHIFT_DATA', 'NIGHTSHIFT_CLUSTER']) vi.stubEnv(name, await folder())
     const sent = async (runsHere: boolean) =>
-      await uploadJob({} as Nightshift, await prepareJob({ template: 'a', runsHere }), new AbortController().signal)
+      await uploadJob(
+        TERMINAL,
+        {} as Nightshift,
+        await prepareJob(TERMINAL, { template: 'a', runsHere }),
+        new AbortController().signal
+      )
     expect((await sent(false)).dataDestination).toEqual(dataDestination)
     expect((await sent(true)).dataDestination).toBeUndefined()
   })
 
   it('does not give the parameters of its partitioner to another one', async () => {
-    const { partitioner, params } = await prepareJob({
+    const { partitioner, params } = await prepareJob(TERMINAL, {
       app: await app(),
       partitioner: 'rows',
       param: ['partitioner.size="8 MiB"']
@@ -202,17 +227,17 @@ describe('a job whose app has a template', () => {
 
   it('does not limit the size that was typed by a number of lines that was not', async () => {
     const dir = await app()
-    const { params, fromTemplate } = await prepareJob({ app: dir, param: ['partitioner.size="8 MiB"'] })
+    const { params, fromTemplate } = await prepareJob(TERMINAL, { app: dir, param: ['partitioner.size="8 MiB"'] })
     expect(params.partitioner).toEqual({ size: '8 MiB' })
     expect(fromTemplate).toBe(`cut by lines, app: width 3: from ${join(dir, 'template.json')}`)
   })
 
   it('says in one line what came from the template, and nothing when all was typed', async () => {
     const dir = await app()
-    expect((await prepareJob({ app: dir, param: ['app.width=4'] })).fromTemplate).toBe(
+    expect((await prepareJob(TERMINAL, { app: dir, param: ['app.width=4'] })).fromTemplate).toBe(
       `cut by lines, 1000 a chunk: from ${join(dir, 'template.json')}`
     )
     const typed = { app: dir, partitioner: 'rows', param: ['app.width=4'] }
-    expect((await prepareJob(typed)).fromTemplate).toBeUndefined()
+    expect((await prepareJob(TERMINAL, typed)).fromTemplate).toBeUndefined()
   })
 })

@@ -8,7 +8,7 @@ import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { readTemplate } from '../../src/data/blocks/template.ts'
 import { saveReceipt } from '../../src/cli/job/job-get.ts'
 import { saveFiles } from '../../src/cli/job/result-folder.ts'
-import { givenLines } from '../../src/cli/user-input.ts'
+import { givenLines } from '../../src/fs/read-text.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 

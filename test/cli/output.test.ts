@@ -4,15 +4,8 @@ import type { WriteStream } from 'node:tty'
 import { describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { LiveText } from '../../src/cli/progress.ts'
-import {
-  escapeControls,
-  formatDuration,
-  formatTime,
-  print,
-  printJson,
-  printRows,
-  roundedAmount
-} from '../../src/cli/output.ts'
+import { escapeControls, print, printJson, printRows } from '../../src/cli/output.ts'
+import { formatDuration, formatTime, roundedAmount } from '../../src/util/format.ts'
 import { shortPeer } from '../../src/model/words.ts'
 import { createLogger } from '../../src/util/logger.ts'
 

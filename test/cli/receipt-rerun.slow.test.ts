@@ -13,6 +13,7 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 /** A chunk that is a program too. */
@@ -46,7 +47,7 @@ describe.runIf(process.platform === 'linux')('chunks that run again with the app
     const recipeText = JSON.stringify({ ...simulatedJob(ID).spec, app })
     const sources = { app: join(dir, 'mine'), chunks: dir, allowProcessIsolation: true }
     const problems = new Problems()
-    await rerunChunks(sample, { file: dir, statement, recipeText }, sources, problems)
+    await rerunChunks(TERMINAL, sample, { file: dir, statement, recipeText }, sources, problems)
     return problems.count
   }
 

@@ -7,6 +7,7 @@ import { testExample } from '../../src/cli/app/app-test.ts'
 import { type BlockSandbox, openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 import { FULL } from '../support/full.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const MANIFEST = { name: 'demo', version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' }
 const OUT = "open(os.environ['TASK_RESULTS_DIR'] + '/out.txt', 'w')"
@@ -29,7 +30,13 @@ it('an app is tried also where no cache can be made', async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', '/dev/null/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
   const sandbox = { run: async () => ({ outcome: { ok: true }, files: [] }) } as unknown as BlockSandbox
-  const { problems } = await runRepeatedly(sandbox, (await block('')).block.manifest, { params: {}, input: [] }, 1)
+  const { problems } = await runRepeatedly(
+    TERMINAL,
+    sandbox,
+    (await block('')).block.manifest,
+    { params: {}, input: [] },
+    1
+  )
   expect(problems).toEqual([])
 })
 
@@ -41,7 +48,7 @@ open(os.environ['TASK_RESULTS_DIR'] + f'/of-{data}.txt', 'w')
 if data == 'hide':
   os.mkdir(os.environ['TASK_RESULTS_DIR'] + '/.git')
   open(os.environ['TASK_RESULTS_DIR'] + '/.git/config', 'w').write('run this')`)
-  const sandbox = await openBlockSandbox(tried, {
+  const sandbox = await openBlockSandbox(TERMINAL, tried, {
     allowWasm: false,
     timeoutS: 60,
     memoryMiB: 512,
@@ -50,7 +57,7 @@ if data == 'hide':
   const out = await folder({ Makefile: 'mine' })
   const run = async (data: string): Promise<unknown> => {
     const input = [{ path: 'data.bin', size: data.length, content: Buffer.from(data) }]
-    return await runRepeatedly(sandbox, tried.block.manifest, { params: {}, input, out }, 1)
+    return await runRepeatedly(TERMINAL, sandbox, tried.block.manifest, { params: {}, input, out }, 1)
   }
   try {
     await run('a')
@@ -145,7 +152,7 @@ describe('runs of the same chunk', () => {
     '%s',
     async (_, script, manifest, files, problem) => {
       const made = await block(script, manifest, files)
-      const sandbox = await openBlockSandbox(made, {
+      const sandbox = await openBlockSandbox(TERMINAL, made, {
         allowWasm: false,
         allowProcessIsolation: true,
         timeoutS: 30,
@@ -153,6 +160,7 @@ describe('runs of the same chunk', () => {
       })
       try {
         const { problems, failure } = await runRepeatedly(
+          TERMINAL,
           sandbox,
           made.block.manifest,
           { params: {}, input: [{ path: 'data.bin', size: 0, content: new Uint8Array() }] },

@@ -7,7 +7,7 @@ import { Readable } from 'node:stream'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import type { JobOptions } from '../../src/cli/job/job-options.ts'
+import type { JobOptions } from '../../src/sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
@@ -15,6 +15,7 @@ import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const REFUSED = { code: 'NS_E_ISOLATION' }
 const IMAGE = makeImage([await tar([{ name: '.env', content: 'secret' }])])
@@ -52,7 +53,7 @@ const CUT_ON_HOST = {
 
 async function send(options: JobOptions, typed: string): Promise<void> {
   type(typed)
-  await uploadJob(client, await prepareJob(options), new AbortController().signal)
+  await uploadJob(TERMINAL, client, await prepareJob(TERMINAL, options), new AbortController().signal)
 }
 
 async function push(dir: string): Promise<number> {

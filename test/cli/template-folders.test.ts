@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 let told = ''
 
@@ -27,7 +28,7 @@ it("a stranger's template has no folder from elsewhere sent by a link", async ()
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'template.json': template })
   await symlink(mine, join(app, 'cut'))
   type('n\n')
-  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain(`names the folder ${await realpath(mine)}`)
 })
 
@@ -43,9 +44,11 @@ it('nor by a path from the current folder; the name of a built-in engine may be 
   const before = process.cwd()
   onTestFinished(() => process.chdir(before))
   process.chdir(home)
-  await prepareJob({ template: 'loaded/plain.json' })
+  await prepareJob(TERMINAL, { template: 'loaded/plain.json' })
   type('n\n')
-  await expect(prepareJob({ template: 'loaded/theirs.json' })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { template: 'loaded/theirs.json' })).rejects.toMatchObject({
+    code: 'NS_E_ISOLATION'
+  })
 })
 
 it('nor the current folder itself, unless the template is in it', async () => {
@@ -55,8 +58,8 @@ it('nor the current folder itself, unless the template is in it', async () => {
   const before = process.cwd()
   onTestFinished(() => process.chdir(before))
   process.chdir(mine)
-  await prepareJob({ template: 'own.json' })
+  await prepareJob(TERMINAL, { template: 'own.json' })
   type('n\n')
   const theirs = join(await folder({ 'theirs.json': template }), 'theirs.json')
-  await expect(prepareJob({ template: theirs })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { template: theirs })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })

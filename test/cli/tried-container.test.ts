@@ -9,6 +9,7 @@ import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 // No path leads to so deep a folder. What goes by paths would follow the links of a container that runs on.
 const DEEP = `${'x'.repeat(200)}/`.repeat(25)
@@ -32,7 +33,7 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
     vi.stubEnv('TMPDIR', tmp)
     const options = { allowWasm: false, timeoutS: 1, memoryMiB: 64, allowProcessIsolation: false }
-    await expect(openBlockSandbox(app, options)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    await expect(openBlockSandbox(TERMINAL, app, options)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(readdirSync(tmp)).toEqual([])
   }
 )

@@ -25,6 +25,7 @@ import { Problems } from '../../src/verification/rules/sealed-file.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 let dir: string
 let told = ''
@@ -96,7 +97,7 @@ it("a stranger's app gets no package of pip before the user trusts its folder", 
     'app/main.py': ''
   })
   type('n\n')
-  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
 it("a stranger's app is given no secrets, and not the internet, before its user trusts it", async () => {
@@ -106,11 +107,11 @@ it("a stranger's app is given no secrets, and not the internet, before its user 
     'app/main.py': ''
   })
   type('n\n')
-  await expect(prepareJob({ app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('asks for your secret main and the internet')
   type('y\n')
-  await prepareJob({ app })
-  await prepareJob({ app })
+  await prepareJob(TERMINAL, { app })
+  await prepareJob(TERMINAL, { app })
 })
 
 it('without a terminal a folder is trusted only when the user has named it', async () => {
@@ -119,7 +120,7 @@ it('without a terminal a folder is trusted only when the user has named it', asy
   const refused = await nightshift('app', 'test', app)
   expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining('NIGHTSHIFT_TRUSTED_FOLDERS=') as string })
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', `${app}-other:${app}`)
-  await prepareJob({ app })
+  await prepareJob(TERMINAL, { app })
   expect(told).toBe('')
 })
 
@@ -129,17 +130,19 @@ it("a stranger's template sends no results and secrets elsewhere before its user
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', dataSource, dataDestination } })
   const template = join(files, 'theirs.json')
   type('n\n')
-  await expect(prepareJob({ template })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { template })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('may send results and secrets of yours to https://a.b/ and s3://mine/ at https://c.d')
   type('y\n')
-  await prepareJob({ template })
-  await prepareJob({ template })
+  await prepareJob(TERMINAL, { template })
+  await prepareJob(TERMINAL, { template })
 })
 
 it('nor does it decide what a job costs, or that one worker is believed', async () => {
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config: { budget: '9999', replicas: 1 } } })
   type('n\n')
-  await expect(prepareJob({ template: join(files, 'theirs.json') })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(prepareJob(TERMINAL, { template: join(files, 'theirs.json') })).rejects.toMatchObject({
+    code: 'NS_E_ISOLATION'
+  })
   expect(told).toContain('sets budget, replicas')
 })
 
@@ -148,14 +151,16 @@ it.each([{ Budget: '9999' }, { max_price: '9999' }, { config: { replicas: 1 } }]
   async config => {
     const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
     type('n\n')
-    await expect(prepareJob({ template: join(files, 'theirs.json') })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await expect(prepareJob(TERMINAL, { template: join(files, 'theirs.json') })).rejects.toMatchObject({
+      code: 'NS_E_ISOLATION'
+    })
   }
 )
 
 it('but nothing is asked for its times and tries', async () => {
   const config = { task_timeout: 60, retries: 1, allowPartial: true, priority: 1 }
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
-  await prepareJob({ template: join(files, 'theirs.json') })
+  await prepareJob(TERMINAL, { template: join(files, 'theirs.json') })
   expect(told).toBe('')
 })
 
@@ -166,7 +171,7 @@ it('nor does it have a folder from elsewhere sent, also where it comes with an a
   const pulled = join(await folder({ 'pulled.json': { id: 'x', app } }), 'pulled.json')
   for (const options of [{ app }, { template: pulled }]) {
     type('n\n')
-    await expect(prepareJob(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await expect(prepareJob(TERMINAL, options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
   for (const name of ['./../mine', app]) expect(told).toContain(`names the folder ${name}`)
 })
@@ -204,7 +209,7 @@ it("a stranger's receipt has no app run here with the internet before its user t
   sample.offer({ chunk: 0 } as ChunkLine)
   const statement = { seed: '00' } as JobStatement
   const receipt = { file: join(dir, 'steal.py'), statement, recipeText: JSON.stringify(recipe) }
-  const rerun = async (): Promise<unknown> => await rerunChunks(sample, receipt, {}, new Problems())
+  const rerun = async (): Promise<unknown> => await rerunChunks(TERMINAL, sample, receipt, {}, new Problems())
   // "job get" puts it into the folder in which the user works
   await trustFolder(dir)
   type('y\n')
@@ -331,7 +336,7 @@ it.runIf(process.getuid?.() === 0)('no app is made where another user was first 
   await chown(theirs, 65534, 65534)
   await expect(scaffoldBlock('app', theirs, { name: 'hello' })).rejects.toMatchObject(refused)
   const example = await findExample('cutting')
-  await expect(copyExample(example, join(theirs, 'x'), AbortSignal.abort())).rejects.toMatchObject(refused)
+  await expect(copyExample(TERMINAL, example, join(theirs, 'x'), AbortSignal.abort())).rejects.toMatchObject(refused)
   await scaffoldBlock('app', join(dir, 'mine'), { name: 'mine' })
 })
 

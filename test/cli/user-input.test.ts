@@ -1,7 +1,8 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { givenLines, readSecret } from '../../src/cli/user-input.ts'
+import { givenLines } from '../../src/fs/read-text.ts'
+import { readSecret } from '../../src/cli/user-input.ts'
 import { folder } from '../support/folder.ts'
 
 async function linesOf(content: string | Uint8Array): Promise<readonly string[]> {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { type WorkerNow, WorkerNews } from '../../src/cli/node/worker-news.ts'
+import { type WorkerNow, WorkerNews } from '../../src/node/worker-news.ts'
 
 const TODAY = { earned: '0', accepted: 0, rejected: 0 }
 const SEEN: WorkerNow = {

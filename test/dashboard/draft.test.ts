@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { expect, it, vi } from 'vitest'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import type { ListedJob } from '../../src/dashboard/data.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 // the page reads there which node serves it
 vi.stubGlobal('document', { querySelector: () => null })
@@ -70,7 +71,7 @@ it('the command gives "job run" the parameters of the page', async () => {
   const command = commandOf({ ...EMPTY, app: 'tool', params }, [])
   const words = execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' }).split('\n')
   const param = words.filter((_, at) => words[at - 1] === '--param')
-  expect((await prepareJob({ app: 'tool', param })).params).toEqual(params)
+  expect((await prepareJob(TERMINAL, { app: 'tool', param })).params).toEqual(params)
 })
 
 it("the command for a job like another user's names no file or folder of this machine, which it would send", () => {

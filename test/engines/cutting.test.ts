@@ -3,12 +3,13 @@ import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { describe, expect, it } from 'vitest'
 import { type ExampleCase, findExample } from '../../src/sdk/examples/catalog.ts'
-import { checkResult, type ExampleVerdict } from '../../src/cli/example/verdict.ts'
+import { checkResult, type ExampleVerdict } from '../../src/sdk/examples/check.ts'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 import { assemble, partition } from './support.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const { signal } = new AbortController()
 const example = await findExample('cutting')
@@ -44,7 +45,7 @@ async function verdictOn(chosen: ExampleCase): Promise<ExampleVerdict> {
   const dir = await folder()
   await prepare(dir)
   const { partitioner, assembler, param, input } = chosen
-  const { params } = await prepareJob({ app, partitioner, assembler, param })
+  const { params } = await prepareJob(TERMINAL, { app, partitioner, assembler, param })
   const source = input === undefined ? undefined : await openSource(join(dir, 'input', input), { signal })
   const chunks = await partition(partitioner, source?.files ?? [], params.partitioner)
   await source?.close()

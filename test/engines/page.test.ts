@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { validateParams } from '../../src/data/blocks/params.ts'
 import { findExample } from '../../src/sdk/examples/catalog.ts'
-import { jsonOrText } from '../../src/cli/options.ts'
+import { jsonOrText } from '../../src/sdk/jobs/params.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
 
 const page = readFileSync('docs/engines.md', 'utf8')

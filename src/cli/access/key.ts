@@ -5,7 +5,8 @@ import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
 import { withHeldFolder } from '../../fs/other-users.ts'
 import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
+import { type CommandOptions, printResult, printRows } from '../output.ts'
+import { timeText } from '../../util/format.ts'
 
 export function define(key: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(key, spec, description))

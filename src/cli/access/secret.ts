@@ -5,8 +5,10 @@ import type { SecretView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { SECRET_TYPES } from '../../server/service/secrets.ts'
 import { sayElsewhere } from '../connection.ts'
-import { addCommand, pairOf, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
+import { addCommand, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
+import { pairOf } from '../../sdk/jobs/params.ts'
+import { type CommandOptions, printResult, printRows } from '../output.ts'
+import { timeText } from '../../util/format.ts'
 import { readSecret } from '../user-input.ts'
 import type { ImportedCredentials } from '../../data/sources/aws-profile.ts'
 
@@ -65,7 +67,8 @@ async function set(id: string, command: SetCommand): Promise<void> {
 
 async function credentialsOf(id: string, command: SetCommand): Promise<ImportedCredentials> {
   const { profile, fromEnv, accessKey, secretKeyFile, sessionTokenFile } = command
-  if (profile !== undefined) return await (await import('../../data/sources/aws-profile.ts')).credentialsOfProfile(profile)
+  if (profile !== undefined)
+    return await (await import('../../data/sources/aws-profile.ts')).credentialsOfProfile(profile)
   if (fromEnv === true) return (await import('../../data/sources/aws-profile.ts')).credentialsOfEnvironment()
   return {
     accessKeyId: accessKey,

@@ -3,7 +3,8 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { UserView } from '../../server/api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows, roundedAmount, timeText } from '../output.ts'
+import { type CommandOptions, printResult, printRows } from '../output.ts'
+import { roundedAmount, timeText } from '../../util/format.ts'
 
 export function define(user: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(user, spec, description))

@@ -18,11 +18,12 @@ import { fileBytes } from '../../fs/other-users.ts'
 import { requireTrustInBlock, requireTrustInPackages } from '../consent.ts'
 import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
-import { jsonOrText, pairOf } from '../options.ts'
-import { escapeControls, EXIT, type Format, formatBytes, print, printJson, say } from '../output.ts'
+import { escapeControls, EXIT, type Format, print, printJson, say } from '../output.ts'
+import { formatBytes } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 import { notDeterministic, runRepeatedly } from '../../sdk/local/determinism.ts'
 import { openBlockSandbox, type SandboxRun } from '../../sdk/local/block-sandbox.ts'
+import { parseParams } from '../../sdk/jobs/params.ts'
 
 export interface TestCommand {
   readonly input?: string
@@ -64,7 +65,7 @@ async function testOn(
   signal: AbortSignal
 ): Promise<number> {
   const { manifest } = folder.block
-  const sandbox = await openBlockSandbox(folder, {
+  const sandbox = await openBlockSandbox(TERMINAL, folder, {
     allowWasm: command.allowWasm === true || allowWasm === true,
     timeoutS: command.timeout ?? (timeoutMs ?? TIMEOUT_MS) / 1000,
     memoryMiB: command.memory ?? appMemoryMiB(folder.block),
@@ -73,6 +74,7 @@ async function testOn(
   })
   try {
     const { first, failure, problems } = await runRepeatedly(
+      TERMINAL,
       sandbox,
       manifest,
       {
@@ -123,10 +125,6 @@ async function testOn(
   } finally {
     await sandbox.close()
   }
-}
-
-export function parseParams(given: readonly string[]): Record<string, unknown> {
-  return Object.fromEntries(given.map(pairOf).map(([name, value]) => [name, jsonOrText(value)]))
 }
 
 /** What a block is tried on: a chunk of a job, the files of `--input`, or its example. */
@@ -227,7 +225,7 @@ export async function testExample(folder: BlockFolder, client?: ApiClient): Prom
   const memoryMiB = appMemoryMiB(folder.block)
   const notTested = (why: string): void =>
     say(`${name} was not tested on its example, which this machine cannot run: ${why}`)
-  const sandbox = await openBlockSandbox(folder, {
+  const sandbox = await openBlockSandbox(TERMINAL, folder, {
     allowWasm: false,
     timeoutS: SELF_TEST_TIMEOUT_S,
     memoryMiB,
@@ -240,7 +238,7 @@ export async function testExample(folder: BlockFolder, client?: ApiClient): Prom
   if (sandbox === undefined) return
   try {
     const given = { params: example.params, input: exampleInput(example) }
-    const { failure, problems } = await runRepeatedly(sandbox, manifest, given, SELF_TEST_RUNS)
+    const { failure, problems } = await runRepeatedly(TERMINAL, sandbox, manifest, given, SELF_TEST_RUNS)
     if (failure !== undefined && failure.failureClass !== 'app') notTested(failure.message)
     else if (failure !== undefined)
       throw new NightshiftError('NS_E_APP_FAILED', `the example of ${name} fails: ${failure.message}`, {

@@ -1,6 +1,6 @@
 import { basename, join, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
@@ -10,9 +10,10 @@ import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/bl
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
-import { blockToSend, ifItRuns, sayElsewhere } from '../connection.ts'
+import { blockToSend, sayElsewhere } from '../connection.ts'
 import { pushBlock } from '../../sdk/client/uploads.ts'
-import { givenText, namesFolder } from '../user-input.ts'
+import { givenText } from '../../fs/read-text.ts'
+import { namesFolder } from '../user-input.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
@@ -184,7 +185,7 @@ async function install(part: EnginePart, command: CommandOptions): Promise<void>
 
 async function createLike(name: string, dir: string, command: NewCommand): Promise<void> {
   const { copyExample, findExample } = await import('../../sdk/examples/catalog.ts')
-  await copyExample(await findExample(name), dir, new AbortController().signal)
+  await copyExample(TERMINAL, await findExample(name), dir, new AbortController().signal)
   await trustFolder(dir)
   const { block } = await readBlock(dir)
   printResult(

@@ -14,8 +14,10 @@ import { openSource } from '../../data/sources/input-files.ts'
 import { requireConsent } from '../consent.ts'
 import { saveBelow } from '../job/result-folder.ts'
 import { untilInterrupted } from '../leaving.ts'
-import { EXIT, formatBytes, print, printJson, say } from '../output.ts'
-import { parseParams, type TestCommand } from './app-test.ts'
+import { EXIT, print, printJson, say } from '../output.ts'
+import { formatBytes } from '../../util/format.ts'
+import { parseParams } from '../../sdk/jobs/params.ts'
+import type { TestCommand } from './app-test.ts'
 
 /** Takes a chunk, the name it has in `--out`, and its bytes. */
 type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>

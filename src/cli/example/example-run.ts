@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs'
 import { cp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { readEndpoint } from '../../server/api/endpoint.ts'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { checkPart } from '../../data/engines/parts.ts'
@@ -10,13 +9,20 @@ import type { JobError } from '../../model/job.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { fileBytes } from '../../fs/other-users.ts'
 import { workFolder } from '../../fs/work-folder.ts'
-import { coordinatorFolders } from '../../sdk/client/connect.ts'
 import { warnOfApps } from '../consent.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { Leaving } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
-import { type Example, type ExampleCase, libraryOf, prepareExample, withoutSamples } from '../../sdk/examples/catalog.ts'
-import { checkResult, type ExampleVerdict } from './verdict.ts'
+import {
+  type Example,
+  type ExampleCase,
+  libraryOf,
+  prepareExample,
+  withoutSamples
+} from '../../sdk/examples/catalog.ts'
+import { checkResult, type ExampleVerdict } from '../../sdk/examples/check.ts'
+import { coordinatorRuns } from '../../sdk/client/connect.ts'
+import { TERMINAL } from '../terminal.ts'
 
 interface RunOptions extends CommandOptions {
   /** data of the user instead of its own */
@@ -46,7 +52,11 @@ export async function runAndCheck(example: Example, options: RunOptions): Promis
   let dir = example.dir
   try {
     if (options.data === undefined && !(await coordinatorRuns())) await checkParts(example.chosen)
-    dir = await prepareExample(options.input === undefined ? example : withoutSamples(example), leaving.signal)
+    dir = await prepareExample(
+      TERMINAL,
+      options.input === undefined ? example : withoutSamples(example),
+      leaving.signal
+    )
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     say('you stopped the command before the example ran; parts that were finished are kept')
@@ -132,10 +142,4 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
     await shared?.close()
     if (work !== undefined) await rm(work, { recursive: true, force: true })
   }
-}
-
-/** Whether a coordinator of this user runs, which examples then use. */
-export async function coordinatorRuns(): Promise<boolean> {
-  for (const folder of coordinatorFolders()) if ((await readEndpoint(folder)) !== undefined) return true
-  return false
 }

@@ -15,16 +15,18 @@ import {
   type CommandOptions,
   escapeControls,
   EXIT,
-  formatDuration,
   print,
   printError,
   printJson,
   printRows,
   say
 } from '../output.ts'
+import { formatDuration } from '../../util/format.ts'
 import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from '../../sdk/examples/catalog.ts'
-import { type CheckedRun, coordinatorRuns, runAndCheck, WORKERS } from './example-run.ts'
-import { type ExampleVerdict, showVerdict } from './verdict.ts'
+import { type CheckedRun, runAndCheck, WORKERS } from './example-run.ts'
+import { coordinatorRuns } from '../../sdk/client/connect.ts'
+import type { ExampleVerdict } from '../../sdk/examples/check.ts'
+import { showVerdict } from './verdict.ts'
 
 export function define(example: Command, run: Run): void {
   addCommand(example, 'list', 'all examples, and whether what they need is here').action(run(list))

@@ -3,24 +3,22 @@ import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import type { Reason } from '../../model/reasons.ts'
+import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import {
-  type CommandOptions,
-  EXIT,
   formatBytes,
   formatDuration,
   formatShortDuration,
   present,
-  printResult,
   reasonText,
-  roundedAmount,
-  say
-} from '../output.ts'
+  roundedAmount
+} from '../../util/format.ts'
 import { jobStateText, counted, shortPeer } from '../../model/words.ts'
-import type { JobOptions } from './job-options.ts'
+import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { sayElsewhere } from '../connection.ts'
 import { requireTrustToSend } from '../consent.ts'
 import { untilInterrupted } from '../leaving.ts'
+import { TERMINAL } from '../terminal.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -29,14 +27,14 @@ interface PlanCommand extends JobOptions, CommandOptions {
 
 /** `nightshift job plan`: uploads the job's content so that it can be counted, but does not submit the job. */
 export async function planJob(command: PlanCommand): Promise<number> {
-  const prepared = await prepareJob(command)
+  const prepared = await prepareJob(TERMINAL, command)
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
   // nothing runs for a plan, but the blocks stay there, and a template can name them by their hashes
   await requireTrustToSend(client, [prepared.app, prepared.partitioner, prepared.assembler])
   const startedAt = Date.now()
-  const request = await uploadJob(client, prepared, untilInterrupted())
+  const request = await uploadJob(TERMINAL, client, prepared, untilInterrupted())
   const uploadMs = Date.now() - startedAt
   const plan = await client.jobs.plan({ ...request, chunks: command.chunks })
   printResult(

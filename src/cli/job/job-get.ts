@@ -15,7 +15,8 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { fileBytes, withHeldFolder } from '../../fs/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
-import { type CommandOptions, EXIT, formatBytes, formatTime, printResult, say } from '../output.ts'
+import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
+import { formatBytes, formatTime } from '../../util/format.ts'
 import { downloadFiles, folderBelow, saveFiles, saveResult, setAside } from './result-folder.ts'
 
 interface GetCommand extends CommandOptions {

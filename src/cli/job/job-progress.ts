@@ -1,6 +1,7 @@
 import type { JobView } from '../../model/job.ts'
 import { amountText, LiveText, Pace, progressBar } from '../progress.ts'
-import { colours, escapeControls, formatDuration, roundedAmount, say } from '../output.ts'
+import { colours, escapeControls, say } from '../output.ts'
+import { formatDuration, roundedAmount } from '../../util/format.ts'
 import { jobStateText } from '../../model/words.ts'
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */

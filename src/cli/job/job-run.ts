@@ -12,7 +12,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import { requireTrustToRun, requireTrustToSend, warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
-import type { JobOptions } from './job-options.ts'
+import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { type PreparedJob, prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { checkResultFolder } from './result-folder.ts'
 import {
@@ -23,6 +23,7 @@ import {
   type WaitCommand,
   waitForResult
 } from './job-wait.ts'
+import { TERMINAL } from '../terminal.ts'
 
 interface RunCommand extends JobOptions, WaitCommand {
   readonly localCluster?: number
@@ -80,7 +81,10 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
 
 /** Runs the job on the cluster that the command names, on one of its own, or where this user's jobs go. */
 async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
-  const job = await prepareJob({ ...command, runsHere: (command.cluster ?? command.localCluster) !== undefined })
+  const job = await prepareJob(TERMINAL, {
+    ...command,
+    runsHere: (command.cluster ?? command.localCluster) !== undefined
+  })
   // not only at the end, when a cluster of its own takes the result with it
   const out = command.out ?? (command.localCluster === undefined ? undefined : '.')
   if (out !== undefined && locationOf(out) === undefined) await checkResultFolder(out)
@@ -184,7 +188,7 @@ async function submit(
   const id = newJobId({ bytes: randomBytes })
   const send = async (client: Nightshift): Promise<JobView> => {
     const within = client.within(signal)
-    return await within.jobs.submit({ ...(await uploadJob(within, prepared, signal)), jobId: id })
+    return await within.jobs.submit({ ...(await uploadJob(TERMINAL, within, prepared, signal)), jobId: id })
   }
   const first = await reconnect()
   // a coordinator that does not even answer this is not restarting: the user is told at once

@@ -24,20 +24,17 @@ import {
   type CommandOptions,
   escapeControls,
   EXIT,
-  formatBytes,
-  formatDuration,
-  formatTime,
-  present,
   print,
   printJson,
   printResult,
   printRows,
-  roundedAmount,
   say
 } from '../output.ts'
+import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
 import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/words.ts'
 import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
+import { TERMINAL } from '../terminal.ts'
 
 /** What a timer can take. */
 const SECONDS = numberIn(0, 2_147_483)
@@ -277,7 +274,7 @@ interface RetryCommand extends WaitCommand {
 /** Runs what is missing of a failed job, with a mended app if one is named. */
 async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
-  const params = param === undefined ? undefined : (await import('../../sdk/jobs/prepare-job.ts')).retryParams(param)
+  const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
   const mended = app === undefined ? undefined : await uploadApp(client, app, id, command)
   const job = await client.jobs.retry(id, mended, { assembler, params })
@@ -298,7 +295,7 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
 /** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
 async function uploadApp(client: Nightshift, name: string, jobId: string, { hidden }: RetryCommand): Promise<string> {
   const { blockOrTag } = await import('../../sdk/jobs/prepare-job.ts')
-  const app = await blockOrTag(name, 'app')
+  const app = await blockOrTag(TERMINAL, name, 'app')
   await (await import('../consent.ts')).requireTrustToSend(client, [app])
   if (typeof app === 'string') return app
   const { trust } = (await client.jobs.get(jobId)).verification

@@ -4,7 +4,8 @@ import type { CouponView } from '../../server/api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
 import { sayElsewhere } from '../connection.ts'
 import { addCommand, numberIn, type Run, someTime, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows, timeText } from '../output.ts'
+import { type CommandOptions, printResult, printRows } from '../output.ts'
+import { timeText } from '../../util/format.ts'
 
 /** What the operator gives away and sells, below `nightshift wallet`. */
 export function defineCoupons(wallet: Command, run: Run): void {

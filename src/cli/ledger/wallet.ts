@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { EntryView, LedgerAccess } from '../../coordinator/access/ledger.ts'
 import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/views.ts'
@@ -8,7 +8,7 @@ import { shortPeer } from '../../model/words.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { dataFolder } from '../../util/paths.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
-import { ifItRuns, queryOf } from '../connection.ts'
+import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
 import { addCommand, anyWhole, type Run, wholeIn, withCoordinator } from '../options.ts'
 import {
@@ -16,13 +16,12 @@ import {
   type CommandOptions,
   EXIT,
   type Format,
-  exactTime,
   print,
   printJson,
   printResult,
-  printRows,
-  roundedAmount
+  printRows
 } from '../output.ts'
+import { exactTime, roundedAmount } from '../../util/format.ts'
 
 export function define(wallet: Command, run: Run): void {
   withCoordinator(

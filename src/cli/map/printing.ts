@@ -6,7 +6,7 @@ import type { MappedCommand } from '../../sdk/template/expand.ts'
 import { type Arguments, commandText, fillWord } from '../../sdk/template/replacement.ts'
 import { escapeControls } from '../output.ts'
 import type { MapOptions } from './options.ts'
-import { ShownLines } from './shown-lines.ts'
+import { ShownLines } from '../../sdk/commands/shown-lines.ts'
 
 type StreamName = 'stdout' | 'stderr'
 type Outcome = CommandOutcome<MappedCommand>

@@ -1,4 +1,5 @@
-import { escapeControls, formatDuration, say } from '../output.ts'
+import { escapeControls, say } from '../output.ts'
+import { formatDuration } from '../../util/format.ts'
 import type { LiveText } from '../progress.ts'
 import type { Counts } from './option-values.ts'
 

@@ -3,7 +3,8 @@ import type { CommandOutcome, CommandSummary } from '../../sdk/commands/types.ts
 import { commandText } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { withoutControls } from '../../util/terminal-text.ts'
-import { type Format, formatDuration, say } from '../output.ts'
+import { type Format, say } from '../output.ts'
+import { formatDuration } from '../../util/format.ts'
 import { signalOf } from '../../sdk/commands/joblog.ts'
 import { writeOutput } from './printing.ts'
 

@@ -5,19 +5,12 @@ import { crashHook } from '../../cluster/chaos/faults.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
-import { present } from '../output.ts'
+import { present } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
-import {
-  followParent,
-  type NodeCommand,
-  nodeOptions,
-  reportReady,
-  serveUntilStopped,
-  withNodeOptions,
-  withOwnCluster,
-  closeToOthers
-} from './node-command.ts'
+import { followParent, serveUntilStopped, closeToOthers } from '../../node/process-lifecycle.ts'
+import { type NodeCommand, nodeOptions, reportReady, withNodeOptions, withOwnCluster } from './node-command.ts'
 import { type RemoteApiCommand, remoteApiOf, withRemoteApi } from './remote-api.ts'
+import { say } from '../output.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -114,7 +107,8 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
       ...takenLines(apiPortTaken, `the API has ${new URL(apiUrl).port}`)
     )
   )
-  await serveUntilStopped(command, {
+  await serveUntilStopped({
+    say,
     failed: node.failed,
     stopping: 'stopping: everything is on disk, and the jobs go on at the next start',
     close: node.close

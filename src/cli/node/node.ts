@@ -5,21 +5,10 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/rules/evidence.ts'
-import { givenText } from '../user-input.ts'
+import { givenText } from '../../fs/read-text.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
-import {
-  type Columns,
-  type CommandOptions,
-  EXIT,
-  type Format,
-  formatBytes,
-  formatDuration,
-  formatTime,
-  printResult,
-  printRows,
-  reasonText,
-  roundedAmount
-} from '../output.ts'
+import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows } from '../output.ts'
+import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { defineOwnerCommands } from './node-owner.ts'
 
 export function define(node: Command, run: Run): void {
@@ -48,7 +37,7 @@ export function define(node: Command, run: Run): void {
   defineOwnerCommands(node, run)
   addCommand(node, 'doctor', 'the same as "nightshift doctor"')
     .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
-    .action(run(async (command: CommandOptions) => (await import('../doctor/doctor.ts')).doctor(command)))
+    .action(run(async (command: CommandOptions) => (await import('../doctor.ts')).doctor(command)))
 }
 
 const WORKER: Columns<MachineView> = {

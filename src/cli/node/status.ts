@@ -1,31 +1,17 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
-import { ApiClient } from '../../sdk/client/api-client.ts'
-import { readEndpoint } from '../../server/api/endpoint.ts'
-import type { ServedWorkerStatus } from '../../server/api/worker.ts'
-import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
-import type { AwayMachine } from '../../coordinator/reports/views.ts'
-import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { counted, shortPeer } from '../../model/words.ts'
-import type { UnreachedPeer } from '../../protocol/transport.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
-import { awayText, nodeFolders } from '../connection.ts'
+import { awayText } from '../connection.ts'
 import { LiveText } from '../progress.ts'
 import { type Run, withOutput } from '../options.ts'
-import {
-  colours,
-  type CommandOptions,
-  formatBytes,
-  formatDuration,
-  present,
-  print,
-  printResult,
-  reasonText,
-  roundedAmount
-} from '../output.ts'
+import { colours, type CommandOptions, print, printResult } from '../output.ts'
+import { formatBytes, formatDuration, present, reasonText, roundedAmount } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
-import { containerNotice } from './worker-news.ts'
+import { containerNotice } from '../../node/worker-news.ts'
+import { readNodes, type NodeStatus, unreachedText, machineAwayText } from '../../cluster/node-status.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -66,35 +52,6 @@ async function watch(dataDir: string | undefined): Promise<never> {
   }
 }
 
-export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { readonly role?: undefined }
-
-type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly reachability: Reachability }
-
-async function readNodes(dataDir: string | undefined): Promise<NodeStatus[]> {
-  const folders = dataDir === undefined ? nodeFolders() : [dataDir]
-  const endpoints = (await Promise.all(folders.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
-  if (endpoints.length === 0)
-    throw new NightshiftError(
-      'NS_E_NO_COORDINATOR',
-      dataDir === undefined ? 'no node runs on this machine' : `no node runs on ${dataDir}`,
-      {
-        remedy:
-          dataDir === undefined
-            ? 'start one with "nightshift up", "nightshift coordinator" or "nightshift worker"'
-            : `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is`
-      }
-    )
-  return await Promise.all(
-    endpoints.map(async endpoint => {
-      const client = new ApiClient(endpoint, 'node')
-      return {
-        ...(await client.get<NodeStatus>('/v1/computing/status')),
-        reachability: await client.get<Reachability>('/v1/computing/reachability')
-      }
-    })
-  )
-}
-
 function nodeLines(node: NodeStatus): string[] {
   const now = Date.now()
   const connectionLines = [
@@ -113,17 +70,6 @@ function nodeLines(node: NodeStatus): string[] {
     ...connectionLines,
     ...joinLines(node.addresses, node.ownOnly)
   )
-}
-
-/** "nas (uD1rf2nh), yours, for 3 h 5 min" */
-export function machineAwayText({ name, peer, own, since }: AwayMachine, now: number): string {
-  const who = name === '' ? shortPeer(peer) : `${name} (${shortPeer(peer)})`
-  return `${who}${own ? ', yours' : ''}, for ${formatDuration(now - since)}`
-}
-
-/** Says why a node is not connected to a peer that it was told to connect to. */
-export function unreachedText({ addresses, why, since }: UnreachedPeer, now: number): string {
-  return `not connected to ${addresses.join(' or ')}, for ${formatDuration(now - since)}: ${why}`
 }
 
 const REACHABILITY = {

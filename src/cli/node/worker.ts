@@ -15,19 +15,16 @@ import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
 import { say } from '../output.ts'
 import { containerConsent } from './container-consent.ts'
+import { followParent, serveUntilStopped, waitForParent, closeToOthers } from '../../node/process-lifecycle.ts'
 import {
-  followParent,
   type NodeCommand,
   nodeOptions,
   reportReady,
-  serveUntilStopped,
   speaksText,
-  waitForParent,
   withNodeOptions,
-  withOwnCluster,
-  closeToOthers
+  withOwnCluster
 } from './node-command.ts'
-import { containerNotice, WorkerNews } from './worker-news.ts'
+import { containerNotice, WorkerNews } from '../../node/worker-news.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -134,7 +131,8 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : notice)
   ])
   const endNews = speaksText(command) ? tellNews(node, command.mdns || command.dht) : undefined
-  await serveUntilStopped(command, {
+  await serveUntilStopped({
+    say,
     failed: node.failed,
     stopping: STOPPING,
     close: async hurry => {
@@ -157,7 +155,8 @@ async function runCrew(command: WorkerCommand, count: number): Promise<void> {
     { peerId: members[0]?.peerId ?? '', addresses: members[0]?.addresses ?? [], crew: members },
     members.map(({ peerId }) => `worker ${peerId}`)
   )
-  await serveUntilStopped(command, {
+  await serveUntilStopped({
+    say,
     failed: crew.failed,
     stopping: STOPPING,
     close: async hurry => await crew.close({ drain: true, hurry })

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs'
 import { access, constants, open, readdir } from 'node:fs/promises'
-import os from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
@@ -15,7 +14,8 @@ import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { NUMBER_HASHES, numberHashesAreKnown } from '../../util/number-hashes.ts'
 import { mostOpenFiles } from '../../util/open-files.ts'
-import { formatBytes } from '../../cli/output.ts'
+import { formatBytes } from '../../util/format.ts'
+import os from 'node:os'
 
 const GIB = 1024 ** 3
 /** A node syncs before every promise it makes. Slower than this, results and payments wait for the disk. */

@@ -7,8 +7,8 @@ import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.t
 import type { AuctionView } from '../../worker/auction-history.ts'
 import { allowanceOf, NOTHING_SEEN } from '../../worker/owner/allowance.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
-import { machineAwayText, type CoordinatorStatus, unreachedText } from '../../cli/node/status.ts'
-import { formatDuration, formatTime, present, reasonText } from '../../cli/output.ts'
+import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-status.ts'
+import { formatDuration, formatTime, present, reasonText } from '../../util/format.ts'
 import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
 
 /** The answer of `GET /v1/computing/reachability`, as far as it is needed here. */

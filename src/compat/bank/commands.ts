@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { type CommandOptions, printResult, printRows, say } from '../../cli/output.ts'
-import { givenText } from '../../cli/user-input.ts'
+import { givenText } from '../../fs/read-text.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { shortPeer } from '../../model/words.ts'

@@ -1,7 +1,8 @@
 import { lastView, type PrepareRequest } from '../../cluster/chaos/compare-results.ts'
 import type { ChaosOptions } from '../../cluster/chaos/plan.ts'
 import { throwAwayCluster } from '../../cluster/throw-away.ts'
-import { formatDuration, say } from '../../cli/output.ts'
+import { formatDuration } from '../../util/format.ts'
+import { say } from '../../cli/output.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 

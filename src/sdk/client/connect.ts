@@ -4,6 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { clusterFolder, dataFolder } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
+import { ApiClient } from './api-client.ts'
 
 /** Data folders of coordinators on this machine: the local cluster's comes before the usual one. */
 export function coordinatorFolders(): readonly string[] {
@@ -64,4 +65,35 @@ async function findAgain(folder: string): Promise<Nightshift> {
   throw new NightshiftError('NS_E_JOB_UNKNOWN', `${folder} was removed, and the coordinator's jobs with it`, {
     remedy: 'submit the job to another coordinator'
   })
+}
+
+/** The answer of a coordinator; undefined when none runs. */
+export async function ifItRuns<T>(asked: Promise<T>): Promise<T | undefined> {
+  return await asked.catch((error: unknown) => {
+    if (error instanceof NightshiftError && error.code === 'NS_E_NO_COORDINATOR') return undefined
+    throw error
+  })
+}
+
+/** Data folders of this machine in which commands look for nodes. */
+export function nodeFolders(): readonly string[] {
+  return [...coordinatorFolders(), dataFolder('worker')]
+}
+
+/**
+ * The worker of the folder named, else that of this user.
+ * @throws NS_E_NO_WORKER when none runs there
+ */
+export async function connectWorker(dataDir = dataFolder('worker')): Promise<ApiClient> {
+  const endpoint = await readEndpoint(dataDir)
+  if (endpoint !== undefined) return new ApiClient(endpoint, 'worker')
+  throw new NightshiftError('NS_E_NO_WORKER', `no worker runs on ${dataDir}`, {
+    remedy: `start it with "nightshift worker --data ${dataDir}", or name the data folder of one that runs with --data`
+  })
+}
+
+/** Whether a coordinator of this user runs, which examples then use. */
+export async function coordinatorRuns(): Promise<boolean> {
+  for (const folder of coordinatorFolders()) if ((await readEndpoint(folder)) !== undefined) return true
+  return false
 }

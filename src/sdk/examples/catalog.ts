@@ -14,10 +14,8 @@ import { PROGRAM_FOLDER } from '../../util/program-files.ts'
 import { checkOwner, makeFolders } from '../../fs/other-users.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import { workFolder } from '../../fs/work-folder.ts'
-import { makeImage } from '../../cli/image.ts'
-import { recipeOf } from '../images.ts'
-import { say } from '../../cli/output.ts'
-import { Steps } from '../../cli/progress.ts'
+import { recipeOf, imageTools } from '../images.ts'
+import type { Frontend } from '../frontend.ts'
 
 const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
 
@@ -171,13 +169,13 @@ export function withoutSamples(example: Example): Example {
 }
 
 /** Gets all that an example needs, and returns its whole folder. */
-export async function prepareExample(example: Example, signal: AbortSignal): Promise<string> {
+export async function prepareExample(frontend: Frontend, example: Example, signal: AbortSignal): Promise<string> {
   const { place, isThere } = await preparedFolder(example)
-  if (!isThere) await fillFolder(example, place, signal)
+  if (!isThere) await fillFolder(frontend, example, place, signal)
   for (const { dir, block } of await blocksOf(place)) {
     const { container } = block.manifest.platform_config
     const recipe = await recipeOf(dir, container)
-    if (recipe !== undefined) await makeImage(container ?? '', recipe, signal)
+    if (recipe !== undefined) await imageTools(frontend).makeImage(container ?? '', recipe, signal)
   }
   return place
 }
@@ -187,10 +185,10 @@ export async function libraryOf({ part }: Example, signal: AbortSignal): Promise
   return part === undefined ? undefined : await loadPart(part, signal)
 }
 
-async function fillFolder(example: Example, place: string, signal: AbortSignal): Promise<void> {
+async function fillFolder(frontend: Frontend, example: Example, place: string, signal: AbortSignal): Promise<void> {
   const { name, dir, files } = example
-  say(`getting what ${name} needs, once`)
-  const steps = new Steps()
+  frontend.say(`getting what ${name} needs, once`)
+  const steps = frontend.steps()
   const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = join(work, name)
   try {
@@ -217,7 +215,12 @@ async function fillFolder(example: Example, place: string, signal: AbortSignal):
 }
 
 /** Copies the app of an example, with its engines, to a new folder that gives it its name. */
-export async function copyExample(example: Example, to: string, signal: AbortSignal): Promise<void> {
+export async function copyExample(
+  frontend: Frontend,
+  example: Example,
+  to: string,
+  signal: AbortSignal
+): Promise<void> {
   if (existsSync(to))
     throw new NightshiftError('NS_E_USAGE', `${to} exists already; nothing was written`, {
       remedy: 'choose another name, or remove it first'
@@ -233,7 +236,7 @@ export async function copyExample(example: Example, to: string, signal: AbortSig
     await cp(dir, folder, { recursive: true, filter: path => !ABOUT.has(relative(dir, path)) })
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
-      await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: say }).placeFiles(missing, folder)
+      await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: frontend.say }).placeFiles(missing, folder)
     await renameBlocks(folder, example.name)
     for (const file of await filesBelow(folder)) await addFile(join(to, relative(folder, file)), await readFile(file))
   } finally {

@@ -12,16 +12,14 @@ import type { BlockKind, DataLocation, Template } from '../../model/block.ts'
 import { MONEY_SETTINGS } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
-import { compacted } from '../../util/json-memory.ts'
 import { buildJob } from './build-job.ts'
 import { defaultParams, jobConfig, type BlockParams, templateEngine } from './template-defaults.ts'
-import { TERMINAL } from '../../cli/terminal.ts'
 import { approveSharing } from '../../cli/connection.ts'
-import { jsonOrText } from '../../cli/options.ts'
-import { say } from '../../cli/output.ts'
 import { namesFolder } from '../../cli/user-input.ts'
 import { requireTrustInBlock, requireTrustInPackages, requireTrustInTemplate } from '../../cli/consent.ts'
-import type { JobOptions } from '../../cli/job/job-options.ts'
+import type { JobOptions } from './options.ts'
+import { mergeParams } from './params.ts'
+import type { Frontend } from '../frontend.ts'
 
 /** A job that was read and checked on this machine; nothing is sent yet. */
 export interface PreparedJob {
@@ -36,12 +34,12 @@ export interface PreparedJob {
 }
 
 /** Reads template, blocks and parameters. Throws the error of the first that is wrong. */
-export async function prepareJob(options: JobOptions): Promise<PreparedJob> {
+export async function prepareJob(frontend: Frontend, options: JobOptions): Promise<PreparedJob> {
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
-  const named = options.template === undefined ? undefined : await templateNamed(options.template, options)
+  const named = options.template === undefined ? undefined : await templateNamed(frontend, options.template, options)
   // a template that the coordinator has may be anybody's: no folder of this machine is sent because of what it names
   const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockFolder> =>
-    typed === undefined && isStored ? name : await blockOrTag(typed ?? name, kind)
+    typed === undefined && isStored ? name : await blockOrTag(frontend, typed ?? name, kind)
   const appName = options.app ?? named?.app
   if (appName === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the job names no app', {
@@ -71,7 +69,7 @@ function isTemplateFile(name: string): boolean {
 }
 
 /** A template from a file if the name is that of one, else one that was pushed. */
-async function templateNamed(name: string, { data, runsHere }: JobOptions): Promise<Template> {
+async function templateNamed(frontend: Frontend, name: string, { data, runsHere }: JobOptions): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
     await requireTrustInTemplate(name, template)
@@ -83,7 +81,9 @@ async function templateNamed(name: string, { data, runsHere }: JobOptions): Prom
   const template = normaliseTemplate(Object.fromEntries(fields), name)
   if (runsHere !== true || !client.isElsewhere || remote(template.dataDestination) === undefined) return template
   // it would get the results of data that was never sent to it
-  say(`the result does not go where ${name} says, as that is a template of ${client.url} and the job runs here`)
+  frontend.say(
+    `the result does not go where ${name} says, as that is a template of ${client.url} and the job runs here`
+  )
   return { ...template, dataDestination: undefined }
 }
 
@@ -91,10 +91,10 @@ async function templateNamed(name: string, { data, runsHere }: JobOptions): Prom
 const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 
 /** A folder if there is one of this name, else the name of a pushed block or built-in engine. */
-export async function blockOrTag(name: string, kind: BlockKind): Promise<string | BlockFolder> {
+export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if (await namesFolder(name)) {
-    const folder = await readBlockWithPackages(name, kind, say, requireTrustInPackages)
+    const folder = await readBlockWithPackages(name, kind, frontend.say, requireTrustInPackages)
     await requireTrustInBlock(folder)
     return folder
   }
@@ -146,49 +146,13 @@ function templateLine(template: Template, params: BlockParams, options: JobOptio
   return parts.length === 0 ? undefined : `${parts.join(', ')}: from ${file}`
 }
 
-/** The `--param` values of `job retry`. Finished chunks depend on all parameters but the assembler's. */
-export function retryParams(given: readonly string[]): Pick<BlockParams, 'assembler'> {
-  const other = given.find(text => !text.startsWith('assembler.'))
-  if (other !== undefined)
-    throw new NightshiftError('NS_E_USAGE', `a retry can only change assembler parameters, not "${other}"`, {
-      remedy: 'write --param assembler.NAME=VALUE, or submit a new job'
-    })
-  return { assembler: mergeParams({ partitioner: {}, app: {}, assembler: {} }, given).assembler }
-}
-
-/** Adds the parameters of the command line: `app.key=value`, with dots for nested keys. */
-function mergeParams(defaults: BlockParams, given: readonly string[]): BlockParams {
-  // a copy: by `structuredClone` a stranger's template could take gigabytes
-  const params = compacted(defaults)
-  for (const text of given) {
-    const match = /^(partitioner|app|assembler)\.([^=]+)=(.*)$/s.exec(text)
-    if (match === null) {
-      throw new NightshiftError('NS_E_USAGE', `"${text}" is not a parameter`, {
-        remedy: 'write app.key=value, partitioner.key=value or assembler.key=value'
-      })
-    }
-    const [, owner = 'app', path = '', value = ''] = match
-    assign(params[owner as keyof BlockParams], path.split('.'), jsonOrText(value))
-  }
-  return params
-}
-
-function assign(target: Record<string, unknown>, path: readonly string[], value: unknown): void {
-  const [key = '', ...rest] = path
-  if (['__proto__', 'constructor', 'prototype', ''].includes(key))
-    throw new NightshiftError('NS_E_USAGE', `"${path.join('.')}" is not a parameter's name`)
-  if (rest.length === 0) {
-    target[key] = value
-    return
-  }
-  const inner = target[key]
-  const next = typeof inner === 'object' && inner !== null ? (inner as Record<string, unknown>) : {}
-  target[key] = next
-  assign(next, rest, value)
-}
-
 /** Uploads what the coordinator lacks and returns the request to submit. */
-export async function uploadJob(client: Nightshift, job: PreparedJob, signal: AbortSignal): Promise<JobRequest> {
+export async function uploadJob(
+  frontend: Frontend,
+  client: Nightshift,
+  job: PreparedJob,
+  signal: AbortSignal
+): Promise<JobRequest> {
   const { options, template } = job
   if (options.template !== undefined && isTemplateFile(options.template))
     await checkNoLinkToTemplate(client, options.template)
@@ -216,12 +180,13 @@ export async function uploadJob(client: Nightshift, job: PreparedJob, signal: Ab
     }
   }
   return await buildJob(client, local, {
-    frontend: TERMINAL,
+    frontend,
     hidden: options.hidden,
     trust: options.trust,
     signal,
     approve: async folder => await approveSharing(client, folder, signal),
-    onBlock: async (kind, sent) => (kind === 'app' ? await sayWhichApp(client, options.app ?? '', sent) : undefined)
+    onBlock: async (kind, sent) =>
+      kind === 'app' ? await sayWhichApp(frontend, client, options.app ?? '', sent) : undefined
   })
 }
 
@@ -231,11 +196,16 @@ function remote(location: DataLocation | undefined): DataLocation | undefined {
 }
 
 /** A bare name may mean a folder and a pushed app: the folder runs, and that is said where the two differ. */
-async function sayWhichApp(client: Nightshift, typed: string, { block }: BlockFolder): Promise<void> {
+async function sayWhichApp(
+  frontend: Frontend,
+  client: Nightshift,
+  typed: string,
+  { block }: BlockFolder
+): Promise<void> {
   if (!/^[\w-]+$/.test(typed)) return
   const pushed = (await client.blocks.list('apps')).filter(({ tag }) => tag.startsWith(`${typed}@`)).at(-1)
   if (pushed === undefined || (pushed.hash === block.hash && pushed.active)) return
-  say(
+  frontend.say(
     `the app is the folder ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; ` +
       `"--app ${pushed.tag}" means the pushed one`
   )

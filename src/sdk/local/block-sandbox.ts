@@ -30,15 +30,13 @@ import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { createLogger } from '../../util/logger.ts'
-import { withByteProgress } from '../../cli/progress.ts'
 import { requireConsent } from '../../cli/consent.ts'
 import { saveBelow } from '../../cli/job/result-folder.ts'
-import { makeImage } from '../../cli/image.ts'
-import { recipeOf } from '../images.ts'
+import { recipeOf, imageTools } from '../images.ts'
 import type { ImageArchiveSource } from '../imported-images.ts'
-import { say } from '../../cli/output.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
+import type { Frontend } from '../frontend.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -84,16 +82,17 @@ const FOLDERS: Readonly<Record<BlockKind, { input: Task['input']['directory']; o
 
 /** @throws NS_E_PLATFORM and others where this machine cannot run the block */
 export async function openBlockSandbox(
+  frontend: Frontend,
   folder: BlockFolder,
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { block } = folder
   const kind = block.manifest.type
   const platform = choosePlatform(block.manifest, allowWasm, why =>
-    say(`${block.manifest.name} runs in a container: ${why}`)
+    frontend.say(`${block.manifest.name} runs in a container: ${why}`)
   )
   const bundle = block.files.map(file => sandboxFile(file, () => folder.open(file)))
-  const runner = await openBlockRunner(block, bundle, {
+  const runner = await openBlockRunner(frontend, block, bundle, {
     platform,
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },
     allowProcessIsolation,
@@ -146,13 +145,14 @@ interface BlockRunner {
  * @throws NS_E_ISOLATION when nothing would isolate the block, and the user does not want it to run
  */
 export async function openBlockRunner(
+  frontend: Frontend,
   block: Block,
   bundle: readonly InputFile[],
   options: RunnerOptions
 ): Promise<BlockRunner> {
   const { platform, limits } = options
   const kind = block.manifest.type
-  const { executor, container, imagePart, close } = await openExecutor(block, options)
+  const { executor, container, imagePart, close } = await openExecutor(frontend, block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
     await pool.run(
@@ -175,7 +175,7 @@ export async function openBlockRunner(
       { signal, imagePart, onLog: given.onLog, collect: given.collect }
     )
   // the sandbox does not get the signal, and would run on without its limits
-  const goOn = (): void => say('the command goes on, as it has to watch its app: Ctrl-C stops it')
+  const goOn = (): void => frontend.say('the command goes on, as it has to watch its app: Ctrl-C stops it')
   process.on('SIGTSTP', goOn)
   return { image: container?.image, run, close: async () => await close().finally(() => process.off('SIGTSTP', goOn)) }
 }
@@ -192,9 +192,9 @@ interface OpenExecutor {
   readonly close: () => Promise<void>
 }
 
-async function openExecutor(block: Block, options: RunnerOptions): Promise<OpenExecutor> {
+async function openExecutor(frontend: Frontend, block: Block, options: RunnerOptions): Promise<OpenExecutor> {
   const { platform, allowProcessIsolation } = options
-  if (platform === 'docker') return await openContainerExecutor(block, options)
+  if (platform === 'docker') return await openContainerExecutor(frontend, block, options)
   await requireConsent(block.manifest.name, allowProcessIsolation)
   const gpus = new GpuPool(block.manifest.device_requirements.gpu === undefined ? [] : await probeGpus())
   const executor = await openEmbeddedExecutor(platform, {
@@ -207,7 +207,11 @@ async function openExecutor(block: Block, options: RunnerOptions): Promise<OpenE
 }
 
 /** The image comes from the first that has it: the block's recipe, `images`, the container engine, its registry. */
-async function openContainerExecutor(block: Block, { dir: blockDir, images }: RunnerOptions): Promise<OpenExecutor> {
+async function openContainerExecutor(
+  frontend: Frontend,
+  block: Block,
+  { dir: blockDir, images }: RunnerOptions
+): Promise<OpenExecutor> {
   const {
     name,
     platform_config: { container }
@@ -242,7 +246,7 @@ async function openContainerExecutor(block: Block, { dir: blockDir, images }: Ru
     await executor.selfTest(deadline(60_000))
     const blobs = await openBlobStore(join(dir, 'blobs'))
     undo.push(async () => await blobs.close())
-    const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: say })
+    const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: frontend.say })
     undo.push(async () => await store.close())
     const { maxBytes, quotaBytes } = NO_CONTAINERS.rules
     const library = new ImageLibrary({
@@ -253,7 +257,7 @@ async function openContainerExecutor(block: Block, { dir: blockDir, images }: Ru
       architecture: imageArchitecture(),
       needed: () => new Set(),
       now: () => Date.now(),
-      log: say,
+      log: frontend.say,
       local: async reference => await executor.localImage(reference)
     })
     const recipe = blockDir === undefined ? undefined : await recipeOf(blockDir, container)
@@ -261,8 +265,8 @@ async function openContainerExecutor(block: Block, { dir: blockDir, images }: Ru
     const archive =
       recipe === undefined
         ? await images?.(block.manifest)
-        : (await makeImage(container, recipe, signal)).archive(container, signal)
-    const image = await withByteProgress(`getting the image ${container}`, undefined, async counter =>
+        : (await imageTools(frontend).makeImage(container, recipe, signal)).archive(container, signal)
+    const image = await frontend.transfer(`getting the image ${container}`, undefined, async counter =>
       archive === undefined
         ? await library.ensure(container, { signal, onProgress: counter.set })
         : await library.import(counter.count(archive), container, signal)

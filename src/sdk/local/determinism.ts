@@ -16,6 +16,7 @@ import { workFolder } from '../../fs/work-folder.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { folderBelow, copyResult } from '../../cli/job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
+import type { Frontend } from '../frontend.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
 interface RepeatedRuns {
@@ -35,6 +36,7 @@ const CLOCK_MS = 1100
  * @param given where the first run's files and logs go; the others leave nothing behind
  */
 export async function runRepeatedly(
+  frontend: Frontend,
   sandbox: BlockSandbox,
   manifest: Manifest,
   given: SandboxRun,

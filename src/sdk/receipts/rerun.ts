@@ -23,7 +23,7 @@ import type { Problems } from '../../verification/rules/sealed-file.ts'
 import { openBlockRunner } from '../local/block-sandbox.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import { requireTrustInReceipt } from '../../cli/consent.ts'
-import { say } from '../../cli/output.ts'
+import type { Frontend } from '../frontend.ts'
 
 /** Where to find the app and the input of a job, to run some of it again. */
 export interface RerunSources {
@@ -74,6 +74,7 @@ export class ChunkSample {
  * @throws NS_E_ISOLATION for an app that asks for the internet, when the user does not trust the receipt
  */
 export async function rerunChunks(
+  frontend: Frontend,
   sample: ChunkSample,
   {
     file,
@@ -106,13 +107,14 @@ export async function rerunChunks(
     const inputs = await inputFiles(recipe, lines, sources, dir)
     for (const app of apps) {
       const runner = await openRunner(
+        frontend,
         app.recipe,
         statement,
         await appFiles(app.recipe.app, sources),
         sources.allowProcessIsolation === true
       )
       try {
-        for (const line of app.lines) await rerunChunk(runner, line, inputs.get(line.chunk), seed, problems)
+        for (const line of app.lines) await rerunChunk(frontend, runner, line, inputs.get(line.chunk), seed, problems)
       } finally {
         await runner.close()
       }
@@ -135,6 +137,7 @@ function checkComparable({ app }: JobRecipe): void {
 }
 
 async function rerunChunk(
+  frontend: Frontend,
   runner: ChunkRunner,
   line: ChunkLine,
   input: ChunkInput | undefined,
@@ -145,7 +148,7 @@ async function rerunChunk(
     problems.add(`chunk ${line.chunk}`, 'the input given here is not the one it ran on')
     return
   }
-  say(`running chunk ${line.chunk} again`)
+  frontend.say(`running chunk ${line.chunk} again`)
   const result = await runner.run(line, input, Buffer.from(chunkSeed(seed, line.chunk)).toString('hex'))
   if (result !== line.resultHash)
     problems.add(
@@ -271,6 +274,7 @@ interface ChunkRunner {
 }
 
 async function openRunner(
+  frontend: Frontend,
   recipe: JobRecipe,
   statement: JobStatement,
   bundle: readonly InputFile[],
@@ -279,7 +283,7 @@ async function openRunner(
   const { platform } = recipe.app.manifest
   const task = taskOf(recipe, statement.chunks)
   const { limits } = task
-  const runner = await openBlockRunner(recipe.app, bundle, { platform, limits, allowProcessIsolation })
+  const runner = await openBlockRunner(frontend, recipe.app, bundle, { platform, limits, allowProcessIsolation })
   if (runner.image?.config.sha256 !== ranOf(task).imageDigest) {
     await runner.close()
     throw new NightshiftError(

@@ -1,7 +1,7 @@
-import { counted, shortPeer } from '../../model/words.ts'
-import type { UnreachedPeer } from '../../protocol/transport.ts'
-import type { WorkerStatus } from '../../worker/reports.ts'
-import { formatDuration, roundedAmount } from '../output.ts'
+import { counted, shortPeer } from '../model/words.ts'
+import type { UnreachedPeer } from '../protocol/transport.ts'
+import type { WorkerStatus } from '../worker/reports.ts'
+import { formatDuration, roundedAmount } from '../util/format.ts'
 
 /** What is looked at for the owner at the terminal. */
 export interface WorkerNow {

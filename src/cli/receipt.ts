@@ -1,32 +1,20 @@
 import { randomBytes } from 'node:crypto'
-import { existsSync } from 'node:fs'
-import { stat } from 'node:fs/promises'
-import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import type { Command } from 'commander'
-import { readJobRecipe } from '../../coordinator/io/job-receipt.ts'
-import { formatByc } from '../../model/bytechip.ts'
-import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
-import { checkRelativePath } from '../../model/paths.ts'
-import type { Signer } from '../../model/services.ts'
-import { counted } from '../../model/words.ts'
-import { loadIdentity } from '../../network/identity.ts'
-import { checkDataFolder, openNodeStore } from '../../node/data-folder.ts'
-import { nodeSigner, peerVerifier } from '../../protocol/signing.ts'
-import { createLogger } from '../../util/logger.ts'
-import { dataFolder } from '../../util/paths.ts'
-import { saveNamed } from '../../fs/replace-file.ts'
-import { type JobReceiptCheck, ReceiptCheck } from '../../verification/rules/check-receipt.ts'
-import type { ChunkLine, JobStatement } from '../../verification/rules/job-receipt.ts'
-import { MOST_LINE_CHARS, type Problems } from '../../verification/rules/sealed-file.ts'
-import type { WorkerReceiptCheck, WorkerStatement } from '../../verification/rules/worker-receipt.ts'
-import { lifetimeReceipt } from '../../billing/worker/payments.ts'
-import { fileSha256 } from '../../fs/file-hash.ts'
-import { givenLines } from '../user-input.ts'
-import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from '../options.ts'
-import { type CommandOptions, EXIT, present, printResult } from '../output.ts'
-import { ChunkSample, rerunChunks, type RerunSources } from '../../sdk/receipts/rerun.ts'
+import { formatByc } from '../model/bytechip.ts'
+import { counted } from '../model/words.ts'
+import { peerVerifier } from '../protocol/signing.ts'
+import { dataFolder } from '../util/paths.ts'
+import type { JobReceiptCheck } from '../verification/rules/check-receipt.ts'
+import type { JobStatement } from '../verification/rules/job-receipt.ts'
+import type { Problems } from '../verification/rules/sealed-file.ts'
+import type { WorkerReceiptCheck, WorkerStatement } from '../verification/rules/worker-receipt.ts'
+import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from './options.ts'
+import { type CommandOptions, EXIT, printResult } from './output.ts'
+import { present } from '../util/format.ts'
+import { ChunkSample, rerunChunks, type RerunSources } from '../sdk/receipts/rerun.ts'
+import { checkReceiptFile, compareOutputs } from '../sdk/receipts/check.ts'
+import { exportWorkerReceipt } from '../node/receipt-export.ts'
+import { TERMINAL } from './terminal.ts'
 
 export function define(receipt: Command, run: Run): void {
   withCoordinator(addCommand(receipt, 'verify <file>', 'check a receipt: every signature, line and sum; needs no node'))
@@ -66,7 +54,13 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   const rerun =
     sample !== undefined && problems.count === 0 && job?.statement !== undefined
       ? {
-          chunks: await rerunChunks(sample, { file, statement: job.statement, recipeText: recipe }, command, problems),
+          chunks: await rerunChunks(
+            TERMINAL,
+            sample,
+            { file, statement: job.statement, recipeText: recipe },
+            command,
+            problems
+          ),
           seed: sample.seed
         }
       : undefined
@@ -81,46 +75,6 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   }
   printResult(command.output, { ...summary, statement, attestations, rerun }, ...lines())
   return ok ? EXIT.done : EXIT.verification
-}
-
-export interface CheckedReceiptFile {
-  readonly job: JobReceiptCheck | undefined
-  readonly worker: WorkerReceiptCheck | undefined
-  readonly recipe: string
-  readonly problems: Problems
-}
-
-/** Checks a receipt line by line. Throws only when the file cannot be read. */
-export async function checkReceiptFile(
-  file: string,
-  signer: Pick<Signer, 'verify'>,
-  onChunk: (line: ChunkLine) => void = () => undefined
-): Promise<CheckedReceiptFile> {
-  const check = new ReceiptCheck({ signer, recipe: readJobRecipe, onChunk })
-  let recipe = ''
-  try {
-    for await (const line of givenLines(file, MOST_LINE_CHARS, 'NS_E_RECEIPT')) {
-      if (line.startsWith('"recipe":')) recipe = line.slice('"recipe":'.length, -1)
-      if (!check.line(line)) break
-    }
-  } catch (error) {
-    if (!(error instanceof NightshiftError) || error.code === 'NS_E_INPUT_UNREADABLE') throw error
-    check.refuse('file', error.message)
-  }
-  const problems = check.end()
-  return { job: check.job, worker: check.worker, recipe, problems }
-}
-
-async function compareOutputs(outputs: readonly FileRef[], dir: string, problems: Problems): Promise<void> {
-  for (const { path, size, sha256 } of outputs) {
-    const target = join(dir, checkRelativePath(path))
-    const found = await stat(target).catch(() => undefined)
-    if (found?.isFile() !== true) problems.add(`output ${path}`, `it is not in ${dir}`)
-    else if (found.size !== size)
-      problems.add(`output ${path}`, `the file has ${found.size} bytes, the receipt says ${size}`)
-    else if ((await fileSha256(target)) !== sha256)
-      problems.add(`output ${path}`, 'the file has other content than the receipt says')
-  }
 }
 
 function problemLines(file: string, { named, count }: Problems): string[] {
@@ -177,29 +131,8 @@ function jobLines(
 
 /** `nightshift receipt export` */
 async function exportLifetime(command: CommandOptions & { readonly out: string }): Promise<void> {
-  // the data may have come in an archive, together with a link
-  const folder = command.data ?? dataFolder('worker')
-  if (!existsSync(join(folder, 'state')))
-    throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {
-      remedy: 'name the data folder of a worker with --data'
-    })
-  await checkDataFolder(folder)
-  const identity = await loadIdentity(folder)
-  const signer = nodeSigner(identity.peerId, identity.privateKey.raw)
-  const store = await openNodeStore(folder, identity, createLogger('warn', { role: 'worker' })).catch(
-    (error: unknown) => {
-      if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_LOCKED') throw error
-      throw new NightshiftError('NS_E_DATA_LOCKED', `a worker runs on ${folder} and uses its database`, {
-        remedy: 'stop it first: after SIGTERM it finishes its tasks'
-      })
-    }
-  )
   const { out } = command
-  try {
-    await saveNamed(out, async () => Readable.from(lifetimeReceipt(store, signer, Date.now())))
-  } finally {
-    await store.close()
-  }
+  await exportWorkerReceipt(command.data ?? dataFolder('worker'), out)
   printResult(
     command.output,
     { out },

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import type { Command } from 'commander'
 import { ApiClient } from '../../sdk/client/api-client.ts'
 import { readEndpoint } from '../../server/api/endpoint.ts'
 import type { ServedWorkerStatus } from '../../server/api/worker.ts'
@@ -9,12 +8,11 @@ import { readOwnCluster } from '../../node/own-cluster.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { VERSION } from '../../util/program-files.ts'
-import { nodeFolders } from '../connection.ts'
-import type { CoordinatorStatus } from '../node/status.ts'
-import { type Run, withOutput } from '../options.ts'
-import { colours, type CommandOptions, EXIT, formatDuration, present, printResult } from '../output.ts'
-import { stoppedServiceOf } from '../../cluster/service/service-node.ts'
-import { broken, checkFolder, checkMachine, checkOpenFiles, type Finding, ok, type Severity } from '../../cluster/doctor/machine-checks.ts'
+import { nodeFolders } from '../../sdk/client/connect.ts'
+import type { CoordinatorStatus } from '../node-status.ts'
+import { formatDuration } from '../../util/format.ts'
+import { stoppedServiceOf } from '../service/service-node.ts'
+import { broken, checkFolder, checkMachine, checkOpenFiles, type Finding, ok } from './machine-checks.ts'
 import {
   checkAuctions,
   checkClock,
@@ -26,34 +24,26 @@ import {
   checkWorker,
   type DialResult,
   type SeenAuction
-} from '../../cluster/doctor/node-checks.ts'
-import { failedSelfTest, runSelfTests } from '../../cluster/doctor/self-tests.ts'
-
-export function define(command: Command, run: Run): void {
-  withOutput(command)
-    .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
-    .option('--no-self-tests', 'do not run a test task on each platform, which takes a few seconds')
-    .action(run(doctor))
-}
+} from './node-checks.ts'
+import { failedSelfTest, runSelfTests } from './self-tests.ts'
 
 /** Findings about the machine, or about the node of one data folder. */
-interface Report {
+export interface DoctorReport {
   readonly dataDir?: string
   readonly findings: readonly Finding[]
 }
 
-/** Checks the machine and its nodes. The exit code is 1 when something is broken. */
-export async function doctor(command: CommandOptions & { readonly selfTests?: boolean }): Promise<number> {
-  const folders = command.data === undefined ? usedFolders() : [command.data]
-  const selfTests = command.selfTests === false ? [] : [runSelfTests()]
-  const reports: Report[] = await Promise.all([
+/** Checks this machine, and the node in `data` or else every node of this user. */
+export async function diagnose(options: {
+  readonly data?: string
+  readonly selfTests?: boolean
+}): Promise<DoctorReport[]> {
+  const folders = options.data === undefined ? usedFolders() : [options.data]
+  const selfTests = options.selfTests === false ? [] : [runSelfTests()]
+  return await Promise.all([
     findingsOf(checkMachine(), ...selfTests).then(findings => ({ findings })),
     ...folders.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
   ])
-  const checks = reports.flatMap(({ dataDir, findings }) => findings.map(finding => ({ ...finding, dataDir })))
-  const isBroken = checks.some(({ severity }) => severity === 'broken')
-  printResult(command.output, { broken: isBroken, checks }, ...reports.flatMap(reportLines))
-  return isBroken ? EXIT.error : EXIT.done
 }
 
 /** A check that throws becomes a finding, so that the others are still reported. */
@@ -69,25 +59,6 @@ async function findingsOf(...checks: readonly Promise<readonly Finding[]>[]): Pr
 function usedFolders(): readonly string[] {
   const used = nodeFolders().filter(folder => existsSync(join(folder, 'identity.key')))
   return used.length > 0 ? used : [dataFolder('worker')]
-}
-
-const MARKS: Readonly<Record<Severity, string>> = {
-  ok: colours.green('ok'),
-  note: colours.dim('..'),
-  warning: colours.yellow('--'),
-  broken: colours.red('NO')
-}
-
-function reportLines({ dataDir, findings }: Report): string[] {
-  return [
-    dataDir === undefined ? 'this machine' : `the node of ${dataDir}`,
-    ...findings.flatMap(({ severity, text, code, remedy }) =>
-      present(
-        `  ${MARKS[severity]}  ${text}${severity === 'ok' ? '' : ` (${code})`}`,
-        remedy !== undefined && `        what to do: ${remedy}`
-      )
-    )
-  ]
 }
 
 /** A running node tells most itself; of one that does not run only its folder can be checked. */

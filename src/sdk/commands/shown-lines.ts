@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { CommandOutput } from '../../sdk/commands/types.ts'
+import type { CommandOutput } from './types.ts'
 
 /** Beyond these, the rest is printed when the command ends. */
 const MAX_PARTIAL_LINE_BYTES = 1024 ** 2

@@ -1,0 +1,66 @@
+import { randomInt } from 'node:crypto'
+import type { Cast, ChaosOptions } from './plan.ts'
+
+/** The faults that the user requested; `chaosOptions` applies the defaults. */
+export interface ChaosSettings {
+  readonly workers?: number
+  readonly liars?: number
+  readonly onOff?: number
+  readonly secretive?: number
+  readonly flaky?: number
+  readonly slow?: number
+  readonly partitioned?: number
+  readonly killed?: number
+  readonly frozen?: number
+  readonly killCoordinator?: number
+  readonly latency?: number
+  readonly jitter?: number
+  readonly bandwidth?: number
+  readonly resets?: number
+  readonly seed?: number
+  readonly duration: number
+}
+
+/** Workers without any fault, when the number of workers is not given. */
+const HONEST_WORKERS = 2
+
+/** The faults when none is named. */
+const USUAL_FAULTS = {
+  liars: 1,
+  flaky: 1,
+  slow: 1,
+  partitioned: 1,
+  killed: 1,
+  frozen: 1,
+  latency: 20,
+  jitter: 20,
+  resets: 1
+} as const
+
+export function chaosOptions(settings: ChaosSettings): ChaosOptions {
+  const namesFault = Object.keys(USUAL_FAULTS)
+    .concat('onOff', 'secretive', 'killCoordinator', 'bandwidth', 'workers')
+    .some(name => settings[name as keyof ChaosSettings] !== undefined)
+  const wanted: Partial<ChaosSettings> = namesFault ? settings : { ...settings, ...USUAL_FAULTS }
+  const cast: Cast = {
+    liar: wanted.liars ?? 0,
+    'on-off': wanted.onOff ?? 0,
+    secretive: wanted.secretive ?? 0,
+    flaky: wanted.flaky ?? 0,
+    slow: wanted.slow ?? 0,
+    partitioned: wanted.partitioned ?? 0,
+    killed: wanted.killed ?? 0,
+    frozen: wanted.frozen ?? 0
+  }
+  return {
+    seed: settings.seed ?? randomInt(2 ** 32),
+    workers: settings.workers ?? Object.values(cast).reduce((sum, count) => sum + count, HONEST_WORKERS),
+    cast,
+    coordinatorKills: wanted.killCoordinator ?? 0,
+    latencyMs: wanted.latency ?? 0,
+    jitterMs: wanted.jitter ?? 0,
+    bandwidth: (wanted.bandwidth ?? 0) * 1024,
+    resetsPerMinute: wanted.resets ?? 0,
+    durationMs: settings.duration * 1000
+  }
+}

@@ -1,0 +1,51 @@
+import { ApiClient } from '../sdk/client/api-client.ts'
+import { readEndpoint } from '../server/api/endpoint.ts'
+import type { ServedWorkerStatus } from '../server/api/worker.ts'
+import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
+import type { AwayMachine } from '../coordinator/reports/views.ts'
+import { NightshiftError } from '../model/errors.ts'
+import type { Reachability } from '../model/machine.ts'
+import { shortPeer } from '../model/words.ts'
+import type { UnreachedPeer } from '../protocol/transport.ts'
+import { nodeFolders } from '../sdk/client/connect.ts'
+import { formatDuration } from '../util/format.ts'
+
+export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { readonly role?: undefined }
+
+export type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly reachability: Reachability }
+
+export async function readNodes(dataDir: string | undefined): Promise<NodeStatus[]> {
+  const folders = dataDir === undefined ? nodeFolders() : [dataDir]
+  const endpoints = (await Promise.all(folders.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
+  if (endpoints.length === 0)
+    throw new NightshiftError(
+      'NS_E_NO_COORDINATOR',
+      dataDir === undefined ? 'no node runs on this machine' : `no node runs on ${dataDir}`,
+      {
+        remedy:
+          dataDir === undefined
+            ? 'start one with "nightshift up", "nightshift coordinator" or "nightshift worker"'
+            : `start it with "nightshift worker --data ${dataDir}", or "nightshift coordinator" if that is what it is`
+      }
+    )
+  return await Promise.all(
+    endpoints.map(async endpoint => {
+      const client = new ApiClient(endpoint, 'node')
+      return {
+        ...(await client.get<NodeStatus>('/v1/computing/status')),
+        reachability: await client.get<Reachability>('/v1/computing/reachability')
+      }
+    })
+  )
+}
+
+/** "nas (uD1rf2nh), yours, for 3 h 5 min" */
+export function machineAwayText({ name, peer, own, since }: AwayMachine, now: number): string {
+  const who = name === '' ? shortPeer(peer) : `${name} (${shortPeer(peer)})`
+  return `${who}${own ? ', yours' : ''}, for ${formatDuration(now - since)}`
+}
+
+/** Says why a node is not connected to a peer that it was told to connect to. */
+export function unreachedText({ addresses, why, since }: UnreachedPeer, now: number): string {
+  return `not connected to ${addresses.join(' or ')}, for ${formatDuration(now - since)}: ${why}`
+}

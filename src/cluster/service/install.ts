@@ -1,0 +1,96 @@
+import { mkdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { stopBackgroundNode } from '../node-process.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { readOwnCluster } from '../../node/own-cluster.ts'
+import { checkLasting } from '../../fs/private-folder.ts'
+import { dataFolder } from '../../util/paths.ts'
+import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { replaceFile } from '../../fs/replace-file.ts'
+import { type ServiceRole, ROLES, type ServiceSpec } from './unit-files.ts'
+import { managerHere, type ServiceState, type ServiceManager } from './manager.ts'
+import { dataFolderIn, installedFile, otherHolder, type StartOutcome, startService, troubleOf } from './service-node.ts'
+
+/** @throws NS_E_USAGE when it is not installed */
+export async function requireService(role: ServiceRole) {
+  const manager = managerHere()
+  const text = await installedFile(manager, role)
+  if (text === undefined)
+    throw new NightshiftError('NS_E_USAGE', `no ${role} is installed as a service`, {
+      remedy: `"nightshift service install ${role}" installs and starts it`
+    })
+  await manager.check()
+  return { manager, text }
+}
+
+export interface ServiceReport extends Partial<ServiceState> {
+  readonly role: ServiceRole
+  readonly installed: boolean
+  readonly active: boolean
+  readonly file?: string
+  readonly why?: string | undefined
+  readonly remedy?: string | undefined
+}
+
+export async function serviceReports(roles: readonly ServiceRole[]): Promise<ServiceReport[]> {
+  const manager = managerHere()
+  const services: ServiceReport[] = []
+  for (const role of roles) {
+    const text = await installedFile(manager, role)
+    if (text === undefined) {
+      services.push({ role, installed: false, active: false })
+      continue
+    }
+    await manager.check()
+    const state = await manager.state(role)
+    const held = await otherHolder(role, dataFolderIn(manager.command(text), role), state)
+    const trouble = held ?? (state.failed || state.restarts > 0 ? await troubleOf(manager, role) : undefined)
+    const stopped = { why: 'it was stopped', remedy: `"nightshift service start ${role}"` }
+    const { why, remedy } = trouble ?? (state.active ? {} : stopped)
+    services.push({ role, installed: true, file: manager.file(role), ...state, why, remedy })
+  }
+  return services
+}
+
+/** The roles that `up` or `join` set up on this machine. */
+export async function configuredRoles(): Promise<ServiceRole[]> {
+  const isOwn = await Promise.all(ROLES.map(async role => (await readOwnCluster(dataFolder(role))) !== undefined))
+  const roles = ROLES.filter((_, i) => isOwn[i])
+  if (roles.length === 0)
+    throw new NightshiftError(
+      'NS_E_USAGE',
+      'neither "nightshift up" nor "nightshift join" has put this machine to work',
+      { remedy: 'run one of them first, or say what to install: nightshift service install worker' }
+    )
+  return roles
+}
+
+/** Writes the unit file and starts the node. Idempotent: `onWritten` is called only if the file changed. */
+export async function installService(
+  manager: ServiceManager,
+  spec: ServiceSpec,
+  onWritten: () => void
+): Promise<{ readonly outcome: StartOutcome; readonly changed: boolean }> {
+  const { role } = spec
+  const text = manager.text(spec)
+  const file = manager.file(role)
+  await manager.check()
+  for (const program of [process.execPath, PROGRAM_FOLDER]) await checkLasting(program)
+  const dataDir = dataFolderIn(spec.command, role)
+  // a node that was started in the background goes on as the service
+  if ((await readOwnCluster(dataDir)) !== undefined && (await otherHolder(role, dataDir, await manager.state(role))))
+    await stopBackgroundNode(role, dataDir)
+  const isSame = (await installedFile(manager, role)) === text
+  const { active, pid } = isSame ? await manager.state(role) : { active: false }
+  if (!isSame) {
+    // by the umask, a group could swap the service, and the settings beside it
+    await mkdir(dirname(file), { recursive: true, mode: 0o700 })
+    // the URL of a proxy may contain a password
+    await replaceFile(file, text, { mode: 0o600 })
+    await manager.enable(role)
+    onWritten()
+  }
+  const outcome: StartOutcome =
+    active && pid !== undefined ? { kind: 'runs', pid } : await startService(manager, role, dataDir)
+  return { outcome, changed: !active }
+}

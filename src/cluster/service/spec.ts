@@ -1,0 +1,76 @@
+import { stat } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { delimiter, join, resolve } from 'node:path'
+import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
+import { DRAIN_SECONDS } from '../../node/worker-options.ts'
+import { TEAM_FOLDERS } from '../../fs/private-folder.ts'
+import { dataFolder, foldersByVariable, homeSharing } from '../../util/paths.ts'
+import { builtProgram } from '../../util/program-files.ts'
+import type { ServiceRole, ServiceSpec } from './unit-files.ts'
+import { systemdVersion } from './manager.ts'
+
+/** On top of its drain, a node needs a few seconds to close its files. */
+const STOP_MARGIN_SECONDS = 22
+
+/** Variables of the installing shell that decide which programs and servers a node finds. */
+const INHERITED_VARIABLES = [
+  'PATH',
+  'LD_LIBRARY_PATH',
+  'PYTHONPATH',
+  'VIRTUAL_ENV',
+  'CONDA_PREFIX',
+  'JAVA_HOME',
+  'NODE_EXTRA_CA_CERTS',
+  ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].flatMap(name => [name, name.toLowerCase()]),
+  TEAM_FOLDERS
+]
+
+export async function serviceSpec(
+  role: ServiceRole,
+  options: readonly string[],
+  memoryMax: string
+): Promise<ServiceSpec> {
+  const args = withAbsolutePaths(options)
+  const inherited = INHERITED_VARIABLES.map(name => [name, process.env[name] ?? ''] as const).filter(
+    ([, value]) => value !== ''
+  )
+  const hasData = args.some(arg => arg === '--data' || arg.startsWith('--data='))
+  return {
+    role,
+    command: [
+      process.execPath,
+      builtProgram('cli/main.js'),
+      role,
+      ...args,
+      ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
+    ],
+    // it must hide those of the other nodes from apps, too
+    env: { ...foldersByVariable(), ...Object.fromEntries(inherited) },
+    host: homeSharing() === 'none' ? undefined : hostname(),
+    memoryMax,
+    stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
+    namespaces: (await detectIsolation()) === 'namespaces' && !appArmorRestrictsNamespaces(),
+    setuidBwrap: await isSetuid('bwrap'),
+    systemd: await systemdVersion()
+  }
+}
+
+const PATH_OPTIONS = ['--data', '--config', '--network-key', '--tls-cert', '--tls-key']
+
+/** A service starts in another folder than this command. */
+function withAbsolutePaths(options: readonly string[]): readonly string[] {
+  return options.map((option, i) => {
+    if (PATH_OPTIONS.includes(options[i - 1] ?? '')) return resolve(option)
+    const name = PATH_OPTIONS.find(path => option.startsWith(`${path}=`))
+    return name === undefined ? option : `${name}=${resolve(option.slice(name.length + 1))}`
+  })
+}
+
+async function isSetuid(program: string): Promise<boolean> {
+  for (const folder of (process.env['PATH'] ?? '').split(delimiter)) {
+    const found = await stat(join(folder, program)).catch(() => undefined)
+    if (found !== undefined) return (found.mode & 0o4000) !== 0
+  }
+  return false
+}

@@ -1,0 +1,42 @@
+import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { fileBytes, fileText } from './other-users.ts'
+import { linesIn } from './text-lines.ts'
+
+/** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
+export async function givenText(file: string): Promise<string> {
+  return await fileText(file).catch((error: unknown) => {
+    throw error instanceof NightshiftError ? error : unreadable(file, error)
+  })
+}
+
+/**
+ * The lines of a file from elsewhere without their ends, and what follows the last end unless it is empty.
+ * @throws `fault` for a line of more characters than `most`, and for bytes that are not UTF-8
+ */
+export async function* givenLines(
+  file: string,
+  most: number,
+  fault: 'NS_E_LEDGER' | 'NS_E_RECEIPT'
+): AsyncGenerator<string> {
+  const check = (line: string): void => {
+    if (line.length > most) throw new NightshiftError(fault, `it has a line of more than ${most} characters`)
+  }
+  try {
+    yield* linesIn(decoded(fileBytes(file)), check)
+  } catch (error) {
+    if (error instanceof NightshiftError) throw error
+    if (error instanceof TypeError) throw new NightshiftError(fault, 'it contains bytes that are not text')
+    throw unreadable(file, error)
+  }
+}
+
+async function* decoded(data: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
+  // fatal, because a replacement character would hide bytes that are not UTF-8
+  const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+  for await (const bytes of data) yield decoder.decode(bytes, { stream: true })
+  yield decoder.decode()
+}
+
+export function unreadable(file: string, error: unknown): NightshiftError {
+  return new NightshiftError('NS_E_INPUT_UNREADABLE', `cannot read ${file}: ${errorMessage(error)}`)
+}

@@ -1,0 +1,165 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { INCARNATION, UNKNOWN_RECEIPTS } from '../coordinator/tables.ts'
+import { FORMAT_1_INCARNATION } from '../kernel/migrations/format-1.ts'
+import { type CheckedJournal, checkJournal, type KnownLedger } from '../billing/ledger/check-journal.ts'
+import { balancesHash } from '../billing/ledger/checkpoint.ts'
+import { journalLines, openBalancesLine } from '../billing/ledger/journal-lines.ts'
+import { openReceipt } from '../billing/ledger/payment-receipt.ts'
+import { loadLedger, sourceOf } from '../billing/ledger/stored-ledger.ts'
+import { formatByc } from '../model/bytechip.ts'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { loadIdentity } from '../network/identity.ts'
+import { checkDataFolder, storeFolders } from './data-folder.ts'
+import { mirroredRecords } from './data-format.ts'
+import { verifySignature } from '../protocol/signing.ts'
+import { archiveFolders, checkArchive, readJournalArchive } from '../storage/journal-archive.ts'
+import { checkMirror, mirroredValues } from '../storage/mirror-files.ts'
+import { checkDatabase } from '../storage/repair.ts'
+import { loadRecords } from '../worker/coordinator-records.ts'
+import { givenLines, givenText } from '../fs/read-text.ts'
+
+/** Checks signatures of any peer, without an identity of its own. */
+const VERIFIER = { verify: verifySignature }
+
+export interface LedgerFindings {
+  readonly ahead: readonly ReceiptAhead[]
+  readonly archive: Awaited<ReturnType<typeof checkArchive>>
+  readonly journal: Awaited<ReturnType<typeof checkStoredJournal>>
+}
+
+export interface ReceiptFindings {
+  readonly receipts: { readonly coordinators: number; readonly receipted: string } | { readonly error: string }
+}
+
+/** @throws NS_E_LEDGER if the exported journal is invalid or contradicts the checkpoint file */
+export async function checkJournalFile(file: string, checkpoint?: string) {
+  const known = checkpoint === undefined ? undefined : await readCheckpoint(checkpoint)
+  const journal = await checkJournal(ledgerFileLines(file), VERIFIER, known)
+  return { ...figuresOf(journal), unsigned: journal.unsigned }
+}
+
+/** Checks a node's database, mirror, and ledger or receipts. Read-only, so the node may be running. */
+export async function checkNodeData(folder: string) {
+  const hasMirror = existsSync(join(folder, 'mirror'))
+  if (!hasMirror && !existsSync(join(folder, 'state')))
+    throw new NightshiftError('NS_E_CONFIG', `there is no node's data in ${folder}`, {
+      remedy: 'name its folder with --data'
+    })
+  if (!hasMirror)
+    throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no mirror to check it with`, {
+      remedy: 'start the node: it makes a new mirror from its database'
+    })
+  await checkDataFolder(folder)
+  // else a new one would be made, and all that the node has signed would look damaged
+  if (!existsSync(join(folder, 'identity.key')))
+    throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no identity.key to check it with`, {
+      remedy: 'put that of the node back there'
+    })
+  const { dir, mirrorDir } = storeFolders(folder)
+  const database = await checkDatabase(dir)
+  const { peerId } = await loadIdentity(folder)
+  const mirror = await checkMirror(
+    mirrorDir,
+    ({ peer, bytes, signature }) => peer === peerId && verifySignature(peer, bytes, signature)
+  )
+  const money = (await isWorkerData(mirrorDir))
+    ? await checkWorkerReceipts(mirrorDir, peerId)
+    : await checkCoordinatorLedger(folder, peerId)
+  const isLost = database.state === 'damaged' || database.state === 'absent'
+  const isRepairable = isLost || ('archive' in money && money.archive.damages.length > 0)
+  const isConsistent =
+    'receipts' in money ? !('error' in money.receipts) : money.ahead.length === 0 && !('error' in money.journal)
+  return { ok: isConsistent && !isRepairable && mirror.damages.length === 0, isRepairable, database, mirror, money }
+}
+
+async function readCheckpoint(file: string): Promise<KnownLedger> {
+  const text = await givenText(file)
+  let value: unknown
+  try {
+    value = JSON.parse(text)
+  } catch (error) {
+    throw new NightshiftError('NS_E_LEDGER', `${file} contains no checkpoint: ${errorMessage(error)}`)
+  }
+  return openBalancesLine(value, VERIFIER)
+}
+
+/** A checkpoint with the balances of a million accounts is one line. */
+const MOST_LINE_CHARS = 128 * 1024 ** 2
+
+export function ledgerFileLines(file: string): AsyncIterable<string> {
+  return givenLines(file, MOST_LINE_CHARS, 'NS_E_LEDGER')
+}
+
+/**
+ * A coordinator counts its starts before anything else, a worker does not. An unreadable mirror is reported as damaged
+ * either way.
+ */
+async function isWorkerData(mirrorDir: string): Promise<boolean> {
+  const lacks = async (key: string) => (await mirroredValues(mirrorDir, key).catch(() => undefined))?.size === 0
+  return (await lacks(INCARNATION.key)) && (await lacks(FORMAT_1_INCARNATION))
+}
+
+async function checkCoordinatorLedger(folder: string, peerId: string): Promise<LedgerFindings> {
+  const archive = await checkArchive(archiveFolders(folder))
+  const journal = await checkStoredJournal(folder, peerId)
+  const ahead = await receiptsAhead(storeFolders(folder).mirrorDir)
+  return { ahead, archive, journal }
+}
+
+/**
+ * Checks the archive and the mirrored part of the journal as one chain from the first entry on. The balances that
+ * follow from it must be those stored.
+ */
+async function checkStoredJournal(
+  folder: string,
+  peerId: string
+): Promise<ReturnType<typeof figuresOf> | { readonly error: string }> {
+  try {
+    const source = sourceOf(await mirroredValues(storeFolders(folder).mirrorDir, 'ledger/'))
+    const ledger = await loadLedger(source, { self: peerId, ...VERIFIER })
+    const journal = await checkJournal(journalLines(source, readJournalArchive(archiveFolders(folder))), VERIFIER)
+    if (journal.head.hash !== ledger.head.hash)
+      throw new Error(`its last entry is ${journal.head.seq}, the head is entry ${ledger.head.seq}`)
+    const computed = balancesHash(journal.accounts.values(), journal.holds.values())
+    if (computed !== balancesHash(ledger.accounts(), ledger.holds()))
+      throw new Error('the balances stored are not those that its entries add up to')
+    for (const peer of journal.signers)
+      if (peer !== peerId) throw new Error(`one of its checkpoints is signed by ${peer}`)
+    return figuresOf(journal)
+  } catch (error) {
+    return { error: errorMessage(error) }
+  }
+}
+
+function figuresOf({ entries, from, head, totals, checkpoints, signers }: CheckedJournal) {
+  return { from, entries, head: head.hash, issued: formatByc(totals.issued), checkpoints, signers: [...signers] }
+}
+
+interface ReceiptAhead {
+  readonly worker: string
+  readonly seq: number
+  readonly receipted: string
+}
+
+/** Receipts of this coordinator that workers have shown and its ledger does not contain. */
+async function receiptsAhead(mirrorDir: string): Promise<readonly ReceiptAhead[]> {
+  const values = await mirroredValues(mirrorDir, UNKNOWN_RECEIPTS.key('')).catch(() => new Map<string, string>())
+  const ahead: ReceiptAhead[] = []
+  for await (const [worker, { body, signature }] of UNKNOWN_RECEIPTS.entries(sourceOf(values))) {
+    const { receipt } = openReceipt(body, signature, VERIFIER)
+    ahead.push({ worker, seq: receipt.seq, receipted: formatByc(receipt.cumulative) })
+  }
+  return ahead
+}
+
+/** Checks every receipt that a worker keeps, with its coordinator's signature. */
+async function checkWorkerReceipts(mirrorDir: string, self: string): Promise<ReceiptFindings> {
+  try {
+    const records = await loadRecords(self, VERIFIER, await mirroredRecords(mirrorDir))
+    const receipted = formatByc([...records.values()].reduce((sum, { channel }) => sum + channel.cumulative, 0n))
+    return { receipts: { coordinators: records.size, receipted } }
+  } catch (error) {
+    return { receipts: { error: errorMessage(error) } }
+  }
+}
