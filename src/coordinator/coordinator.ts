@@ -1,6 +1,7 @@
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
 import type { Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
+import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
@@ -188,7 +189,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       for (const write of state.ledger.prune(event.upTo)) turn.write(write)
       break
   }
-  state.extension?.afterEvent(turn, event)
+  attachedExtension(state)?.afterEvent(turn, event)
 }
 
 /** A step of a job may report when the job is removed already. */

@@ -9,3 +9,14 @@ export interface CoordinatorExtension {
 }
 
 export type LoadExtension = (state: CoordinatorState, store: Store) => Promise<CoordinatorExtension>
+
+/** Kept beside the state, so that an extension depends on the state's type and not the reverse. */
+const extensions = new WeakMap<CoordinatorState, CoordinatorExtension | undefined>()
+
+export function attachExtension(state: CoordinatorState, extension: CoordinatorExtension | undefined): void {
+  extensions.set(state, extension)
+}
+
+export function attachedExtension(state: CoordinatorState): CoordinatorExtension | undefined {
+  return extensions.get(state)
+}

@@ -1,7 +1,7 @@
 import { mismatches } from '../market/pricing.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../model/reasons.ts'
 import type { Job } from './job-state.ts'
-import { obstacles } from './scheduling/eligibility.ts'
+import { obstacles } from './scheduling/placement.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 
 /** Obstacles that end without a change to the job or to the worker's setup. */

@@ -1,32 +1,28 @@
 import { resultCheckerOf } from '../model/block.ts'
 import { type Reason, reason, REASON_CODES, type ReasonCode } from '../model/reasons.ts'
+import { independentAmong } from '../verification/collusion/hosts.ts'
+import { canRunReference, runsHere } from '../verification/local-checks.ts'
+import { decidesAlone, fixedReplicas, isAdaptive } from '../verification/policy.ts'
+import { reachableCredibility } from '../verification/reachable-credibility.ts'
 import { attemptsIn } from './attempt.ts'
 import { setState } from './job-end.ts'
 import { canAfford } from '../billing/coordinator/agreements.ts'
 import { noFundsReason } from '../billing/coordinator/funds.ts'
 import { lastingFirst, reportedObstacles } from './reported-obstacles.ts'
-import { pendingChunks } from './scheduling/auction.ts'
 import { changeClass } from '../verification/collusion/class-changes.ts'
-import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './scheduling/comparability.ts'
+import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from '../verification/comparability.ts'
 import { waitsForCredit } from '../verification/collusion/credit.ts'
 import { decisiveClasses } from '../verification/collusion/decisive-classes.ts'
-import { awardedWorkers, canBeTaken, mayRun, whyClosed } from './scheduling/eligibility.ts'
+import { awardedWorkers, canBeTaken, mayRun } from './scheduling/eligibility.ts'
 import { MANY_LEFT_OUT, restsOnFew } from '../verification/collusion/left-out.ts'
 import { HOSTS_MISSING, hostsAreMissing } from '../verification/collusion/missing-hosts.ts'
 import { mayCheck, waitsForMoney } from '../verification/collusion/checkers.ts'
+import { whyClosed } from './scheduling/filters.ts'
 import { canBeginFresh } from './scheduling/next-chunk.ts'
-import {
-  canRunReference,
-  decidesAlone,
-  fixedReplicas,
-  independentAmong,
-  isAdaptive,
-  isProven,
-  reachableCredibility,
-  runsHere
-} from './scheduling/trust.ts'
+import { isProven } from '../verification/trust.ts'
 import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
+import { pendingChunks } from './scheduling/work-left.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from '../verification/pipeline/audits.ts'

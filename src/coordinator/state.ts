@@ -1,5 +1,4 @@
 import type { RateLimiter } from '../limits/rate.ts'
-import type { CoordinatorExtension } from './extension.ts'
 import type { DelayedMessages } from '../kernel/turn.ts'
 import type { Incarnation } from '../billing/ledger/incarnation.ts'
 import type { Ledger } from '../billing/ledger/ledger.ts'
@@ -15,7 +14,6 @@ import type { Signer } from '../model/services.ts'
 import type { Evidence } from '../verification/rules/evidence.ts'
 import type { WorkerReputation } from '../verification/rules/worker-reputation.ts'
 import type { InFlight } from './in-flight.ts'
-import type { Spending } from '../billing/coordinator/monthly-limit.ts'
 import type { Job } from './job-state.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 
@@ -114,7 +112,6 @@ export interface CoordinatorState {
   readonly signer: Signer
   /** uniform in [0, 1): samples are drawn with it */
   readonly chance: () => number
-  extension?: CoordinatorExtension
 
   // this start
   /** number of this start; grows by more than one only when the coordinator takes over from a later start */
@@ -209,4 +206,15 @@ export interface AwaitedFiles {
   state: 'wanted' | 'asked' | 'here'
   /** they are not fetched before their host has room */
   isHeld?: boolean
+}
+
+// A user may have a limit: the most that all their jobs together may take out of the purse in a calendar month. It
+// holds at every lease, so that many jobs at once cannot pass it. What jobs give back at their end does not count.
+
+/** What a user's jobs have cost, and the most that they may. */
+export interface Spending {
+  /** most in a calendar month, units; unset: no limit */
+  readonly limit?: bigint
+  /** units by month, newest first */
+  readonly months: Readonly<Record<string, bigint>>
 }

@@ -7,9 +7,8 @@ import type { BlobRef } from '../model/services.ts'
 import type { Draw } from '../verification/rules/audit-draw.ts'
 import type { WorkerReputation } from '../verification/rules/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
-import type { Spending } from '../billing/coordinator/monthly-limit.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
-import type { Incident, KnownMachine } from './state.ts'
+import type { Incident, KnownMachine, Spending } from './state.ts'
 
 // everything a coordinator keeps in its database, but for the ledger, which has keys of its own (billing/ledger/ledger.ts)
 

@@ -2,7 +2,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { Log } from '../protocol/control.ts'
 import { hostOf } from './attempt.ts'
 import { type Found, idOf } from './job-state.ts'
-import { isNamed } from './scheduling/trust.ts'
+import { isNamed } from '../verification/trust.ts'
 import type { Turn } from './turn.ts'
 
 // A log stays as long as its job is kept, and any stranger with a lease can write to it. So room there is earned by

@@ -3,7 +3,7 @@ import { machineName, type OfferView, type Isolation } from '../model/machine.ts
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'
-import { isNamed } from './scheduling/trust.ts'
+import { isNamed } from '../verification/trust.ts'
 import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
 import { MACHINES, OWN_MACHINES } from './tables.ts'
 import type { Turn } from './turn.ts'

@@ -2,15 +2,16 @@ import { join } from 'node:path'
 import { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../coordinator/events.ts'
-import type { LoadExtension } from '../coordinator/extension.ts'
+import { attachExtension, type LoadExtension } from '../coordinator/extension.ts'
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../coordinator/io/coordinator-io.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
 import { contentOfImages, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
+import { ImageCredentials } from '../coordinator/io/image-credentials.ts'
 import { JobListeners, JobLogs } from '../coordinator/io/job-logs.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
-import { ImageCredentials, imagesInUse } from '../coordinator/io/job-images.ts'
+import { imagesInUse } from '../coordinator/io/job-images.ts'
 import { SANDBOX_RUNS } from '../coordinator/io/run-block.ts'
 import { holdPrograms } from '../coordinator/io/run-engine.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/content/served-content.ts'
@@ -18,7 +19,7 @@ import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { superseded } from '../billing/coordinator/takeover.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
-import { isNamed } from '../coordinator/scheduling/trust.ts'
+import { isNamed } from '../verification/trust.ts'
 import { Turn } from '../coordinator/turn.ts'
 import { type ContainerOptions, createContainerExecutor, NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
 import { passesSelfTest } from '../runtime/containers/engine-watch.ts'
@@ -179,7 +180,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const state = await loadCoordinator(database, boot, config, systemClock.now()).catch((error: unknown) => {
       throw wrongLedger(error, dataDir)
     })
-    state.extension = await extend?.(state, database)
+    attachExtension(state, await extend?.(state, database))
     log.debug({ entries: state.ledger.head.seq, jobs: state.jobs.size }, STARTED.ledger)
     const opening = parseByc(options.openingBalance ?? DEFAULT_OPENING)
     const isOpened = await openingTransfer(database, state, opening, systemClock.now())

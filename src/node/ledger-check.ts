@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { loadRecords } from '../billing/worker/coordinator-records.ts'
 import { INCARNATION, UNKNOWN_RECEIPTS } from '../coordinator/tables.ts'
 import { FORMAT_1_INCARNATION } from '../kernel/migrations/format-1.ts'
 import { type CheckedJournal, checkJournal, type KnownLedger } from '../billing/ledger/check-journal.ts'
@@ -16,7 +17,6 @@ import { verifySignature } from '../protocol/signing.ts'
 import { archiveFolders, checkArchive, readJournalArchive } from '../storage/journal-archive.ts'
 import { checkMirror, mirroredValues } from '../storage/mirror-files.ts'
 import { checkDatabase } from '../storage/repair.ts'
-import { loadRecords } from '../worker/coordinator-records.ts'
 import { givenLines, givenText } from '../fs/read-text.ts'
 
 /** Checks signatures of any peer, without an identity of its own. */

@@ -1,6 +1,7 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { isNew } from '../billing/worker/accounts.ts'
 import { createContainerExecutor, NO_CONTAINERS, withinDisk } from '../runtime/containers/owner-settings.ts'
 import { EngineWatch, passesSelfTest } from '../runtime/containers/engine-watch.ts'
 import { closeExecutors, openExecutors } from '../runtime/executors.ts'
@@ -18,15 +19,14 @@ import { ContentLocks } from '../storage/content-locks.ts'
 import { GivenContent } from '../storage/given-content.ts'
 import { deadline } from '../util/deadline.ts'
 import { VERSION } from '../util/program-files.ts'
-import { neededContent } from '../worker/attempts.ts'
-import { type AuctionView, viewAuctions } from '../worker/auction-history.ts'
+import { neededContent } from '../worker/attempt-lifecycle.ts'
+import { viewAuctions } from '../worker/auction-history.ts'
 import { owesResults } from '../worker/availability.ts'
-import { isNew } from '../billing/worker/credit.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
-import type { LoadWorkerExtension } from '../worker/extension.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
-import { hasNoTrafficLeft, imageDenied, lentSlots, type OwnerCommand, runShareOf } from '../worker/owner/allowance.ts'
+import { hasNoTrafficLeft, lentSlots, type OwnerCommand } from '../worker/owner/allowance.ts'
+import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
 import {
   type CoordinatorAccount,
   coordinatorAccounts,
@@ -35,7 +35,14 @@ import {
   type WorkerStatus,
   workerStatus
 } from '../worker/reports.ts'
-import { loadWorker, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
+import { loadWorker } from '../worker/restore.ts'
+import {
+  type AuctionView,
+  type LoadWorkerExtension,
+  type Offered,
+  type WorkerEvent,
+  WorkerTurn
+} from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
 import { CommandWorker } from './commands/command-worker.ts'

@@ -5,8 +5,6 @@ import { LIMITS } from '../model/limits.ts'
 import type { BlobRef } from '../model/services.ts'
 import { type AttemptId, attemptKey, type Ran, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
-import type { Reason } from '../model/reasons.ts'
-import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** The part of an announcement that a worker holds its coordinator to. */
 export type Announced = Pick<
@@ -132,55 +130,11 @@ export function isFinished(attempt: WorkerAttempt): attempt is FinishedAttempt {
   return attempt.state !== 'QUEUED' && attempt.state !== 'RUNNING'
 }
 
-/** Declines a lease that was taken, so that another worker gets it. Its task ends if it has begun. */
-export function giveBackLease(turn: WorkerTurn, key: string, attempt: WorkerAttempt, why: Reason): void {
-  cancelTask(turn, key, attempt)
-  removeAttempt(turn, key, attempt)
-  turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
-}
-
-/** Ends a task that is not wanted any more. Its time is charged when the sandbox has said how long it ran. */
-export function cancelTask(turn: WorkerTurn, key: string, attempt: WorkerAttempt): void {
-  if (attempt.state !== 'RUNNING') return
-  turn.effect({ kind: 'cancel', key })
-  turn.state.cancelled.set(key, attempt)
-}
-
-/** Writes a result to the database. From then on `removeAttempt` deletes it there too. */
-export function storeResult(turn: WorkerTurn, attempt: FinishedAttempt): void {
-  delete attempt.isUnstored
-  turn.write(ATTEMPTS.put(localKey(attempt.coordinator, attempt.id), attempt))
-}
-
-/** Forgets an attempt and the content that only it needed. The app stays until `JobBundles` lets it go. */
-export function removeAttempt(turn: WorkerTurn, key: string, attempt: WorkerAttempt): void {
-  const { attempts, ended } = turn.state
-  attempts.delete(key)
-  ended.set(key, true)
-  if (isFinished(attempt) && attempt.isUnstored !== true) turn.write(ATTEMPTS.delete(key))
-  turn.forget(contentOf(attempt).map(ref => ref.sha256))
-}
-
-/** At the end of a turn: deletes the content that its events let go, unless another attempt needs it. */
-export function forgetUnneededContent(turn: WorkerTurn): void {
-  const { attempts } = turn.state
-  const hashes = [...turn.forgotten].filter(sha256 => !attempts.need(sha256))
-  turn.forgotten.clear()
-  if (hashes.length > 0) turn.effect({ kind: 'forget', hashes })
-}
-
-/** Hashes of all that attempts here need, or are. */
-export function neededContent(state: Pick<WorkerState, 'attempts'>): ReadonlySet<string> {
-  const needed = new Set<string>()
-  for (const attempt of state.attempts.values()) for (const ref of contentOf(attempt)) needed.add(ref.sha256)
-  return needed
-}
-
 /**
  * What stays for an attempt, and is let go with it. A lease can name any hash as its specification or as an empty
  * input: these keep nothing, or large content could stay that no limit counts.
  */
-function contentOf(attempt: WorkerAttempt): readonly BlobRef[] {
+export function attemptContent(attempt: WorkerAttempt): readonly BlobRef[] {
   return attempt.input.size === 0 ? resultContent(attempt) : [attempt.input, ...resultContent(attempt)]
 }
 
@@ -315,8 +269,8 @@ export class Attempts extends Map<string, WorkerAttempt> {
     if (attempt === undefined) return
     this.#sum(attempt, by)
     if (keepsNothing(attempt)) return
-    if (!isFinished(attempt)) return add(this.#awaited, contentOf(attempt), by, sizedKey)
-    add(this.#needed, contentOf(attempt), by)
+    if (!isFinished(attempt)) return add(this.#awaited, attemptContent(attempt), by, sizedKey)
+    add(this.#needed, attemptContent(attempt), by)
     this.#countInput(attempt, by)
     if (attempt.shown !== undefined) this.#countShown(attempt, by)
   }

@@ -1,29 +1,8 @@
 import { SCORE_TERMS } from '../market/auction.ts'
 import { formatByc } from '../model/bytechip.ts'
-import type { Reason } from '../model/reasons.ts'
 import { reasonFromWire } from '../protocol/codec.ts'
 import type { Announce, Message, RoundResult } from '../protocol/control.ts'
-import type { WorkerState } from './state.ts'
-
-/** The last round of a job's auction that this worker was asked in. Amounts are ByteChips in decimal text. */
-export interface AuctionView {
-  readonly coordinator: string
-  readonly job: string
-  readonly app: string
-  readonly round: number
-  /** when it was last asked, milliseconds */
-  readonly at: number
-  /** rounds of the job in which it was asked */
-  readonly times: number
-  readonly asked: { readonly chunks: number; readonly workMs: number; readonly maxPrice: string }
-  /** `bid`: the coordinator has not said what came of the bid */
-  readonly state: 'bid' | 'no-bid' | 'won' | 'lost' | 'unneeded'
-  readonly bid?: { readonly price: string; readonly slots: number }
-  /** why it did not bid, lost or was not needed */
-  readonly reason?: Reason
-  /** `term`: price, time, failure or executions */
-  readonly lostOn?: { readonly term: string; readonly by: string; readonly perMille: number }
-}
+import type { AuctionView, WorkerState } from './state.ts'
 
 /** Remembers an announcement and its answer, one record for each job. */
 export function rememberAuction(

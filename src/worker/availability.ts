@@ -1,29 +1,15 @@
 import { stored } from '../kernel/stored.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
-import {
-  type FinishedAttempt,
-  giveBackLease,
-  isFinished,
-  type LeasedTask,
-  localKey,
-  removeAttempt
-} from './attempts.ts'
+import { giveBackLease, removeAttempt } from './attempt-lifecycle.ts'
+import { type FinishedAttempt, isFinished, type LeasedTask, localKey } from './attempts.ts'
 import { sendOffers } from './bidding.ts'
 import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from '../billing/worker/credit.ts'
 import { isNearlyFull, LAST_PART } from './eligibility.ts'
 import { Shares } from './leases.ts'
-import {
-  type Allowance,
-  allowanceOf,
-  appDenied,
-  coordinatorDenied,
-  drainingReason,
-  type OwnerCommand,
-  runShareOf,
-  unlimited
-} from './owner/allowance.ts'
+import { type Allowance, allowanceOf, type OwnerCommand, unlimited } from './owner/allowance.ts'
+import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
 import type { Machine, OwnerNews, WorkerState, WorkerTurn } from './state.ts'
 
 /** What the owner said by hand. */

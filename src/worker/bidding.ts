@@ -1,3 +1,4 @@
+import { chargedFor } from '../billing/worker/accounts.ts'
 import { stored } from '../kernel/stored.ts'
 import { Limiter } from '../limits/limiter.ts'
 import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
@@ -7,21 +8,13 @@ import { formatByc } from '../model/bytechip.ts'
 import { OWNER_CODES, reason, type Reason } from '../model/reasons.ts'
 import type { Announce, Lease, Message } from '../protocol/control.ts'
 import { rememberAuction } from './auction-history.ts'
-import { chargedFor } from './coordinator-records.ts'
-import { creditProblem, isOwn, lendsExtraRun } from '../billing/worker/credit.ts'
-import { unfairTo } from './coordinator-fairness.ts'
+import { creditProblem, lendsExtraRun } from '../billing/worker/credit.ts'
+import { unfairTo } from '../verification/worker/coordinator-fairness.ts'
+import { coordinatorPolicy } from './coordinator-policy.ts'
 import { lentMachine, needsOf, obstacleTo } from './eligibility.ts'
-import { whyNoNewWork } from './owner/allowance.ts'
-import {
-  advertisedLevel,
-  type AwaitedPrice,
-  bounded,
-  ownPrice,
-  type PriceAnswer,
-  priceRules,
-  questionFor,
-  scriptTrouble
-} from './pricing.ts'
+import { whyNoNewWork } from './owner/restrictions.ts'
+import { advertisedLevel, bounded, ownPrice, priceRules } from './price-rules.ts'
+import { type AwaitedPrice, type PriceAnswer, questionFor, scriptTrouble } from './pricing.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 /**
@@ -113,7 +106,7 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
 
 /** After a bid: where there is one too many, the coordinator with most, of the host with most, loses its oldest. */
 function keepFewBids(state: WorkerState): void {
-  const others = [...state.coordinators.values()].filter(({ peer }) => !isOwn(state, peer))
+  const others = [...state.coordinators.values()].filter(({ peer }) => coordinatorPolicy(state, peer).enforcesQuotas)
   if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MOST_BIDS_IN_ALL) return
   const counts = new Limiter<CoordinatorView>()
   for (const view of others) counts.hold(view, view.network ?? view.peer, view.bids.size)
@@ -150,19 +143,6 @@ export const MAX_QUEUED_PER_SLOT = 128
  * and one that has paid much is trusted with more work.
  */
 const MOST_BIDS_PAID = 4n
-
-/** This worker's last bid for a job. It works on no other terms. */
-export interface StandingBid {
-  /** the job, as its coordinator announced it */
-  readonly announce: Announce
-  /** units for the announced work */
-  readonly price: bigint
-  readonly slots: number
-  /** it is for one run beyond the credit */
-  readonly isExtra: boolean
-  /** when it was made, milliseconds */
-  readonly at: number
-}
 
 /**
  * Why a lease is not what this worker bid for; undefined when it is. Bids end with the connection and with the process:

@@ -1,6 +1,7 @@
 import { incarnationIsValid, takeoverProblem } from '../billing/ledger/incarnation.ts'
 import { asksToSettle, highest, mustDisconnect, REFUSE_MS } from '../billing/ledger/payment-channel.ts'
 import { incarnationFromWire, incarnationToWire, receiptToWire } from '../billing/ledger/payment-receipt.ts'
+import { recordOf } from '../billing/worker/accounts.ts'
 import { TokenBucket } from '../limits/rate.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { type Reason, reason } from '../model/reasons.ts'
@@ -10,10 +11,11 @@ import { BoundedMap } from '../util/bounded-map.ts'
 import { hex } from '../util/hex.ts'
 import { isFinished, type WorkerAttempt } from './attempts.ts'
 import { MOST_BIDS, OFFER_TTL_MS, sendOffer } from './bidding.ts'
-import { recordOf, saveRecord } from './coordinator-records.ts'
-import { creditFor, debtProblem, debtReason, forgetNewcomers, isOwn } from '../billing/worker/credit.ts'
+import { saveRecord } from '../billing/worker/coordinator-records.ts'
+import { creditFor, debtProblem, debtReason, forgetNewcomers } from '../billing/worker/credit.ts'
+import { coordinatorPolicy } from './coordinator-policy.ts'
 import { crowds } from './leases.ts'
-import { coordinatorDenied } from './owner/allowance.ts'
+import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
@@ -28,10 +30,10 @@ const SETTLE_REQUEST_MS = 10_000
 
 /** A coordinator has connected. The worker greets it, and works for it once both agree on what happened before. */
 export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string): void {
-  const isOwn = turn.state.config.own?.has(peer) === true
+  const { enforcesQuotas } = coordinatorPolicy(turn.state, peer)
   const view: CoordinatorView = {
     peer,
-    ...(network === undefined || isOwn ? {} : { network }),
+    ...(network === undefined || !enforcesQuotas ? {} : { network }),
     admitted: false,
     bids: new BoundedMap(MOST_BIDS),
     nextHeartbeatMs: turn.now + HEARTBEAT_MS,
@@ -221,7 +223,7 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
     repeatCommits(turn, peer)
     const { load } = turn.state.owner.seen
-    const report = load !== undefined && turn.state.config.own?.has(peer) === true ? { load } : {}
+    const report = load !== undefined && coordinatorPolicy(turn.state, peer).hasOwnerAccess ? { load } : {}
     do turn.send(peer, { heartbeat: { live: live.splice(0, MOST_NAMED), sentAtMs: turn.now, ...report } })
     while (live.length > 0)
   }
@@ -256,7 +258,10 @@ export function watchCredit(turn: WorkerTurn): void {
     if (!view.admitted) continue
     const { exposure, unpaid, extraExposure, limit, apart } = creditFor(turn, view.peer)
     const hasExtra = extraExposure > 0n
-    if (mustDisconnect(exposure - extraExposure, unpaid - Number(hasExtra), limit) && !isOwn(turn.state, view.peer)) {
+    if (
+      mustDisconnect(exposure - extraExposure, unpaid - Number(hasExtra), limit) &&
+      coordinatorPolicy(turn.state, view.peer).limitsCredit
+    ) {
       saveRecord(turn, view.peer, { rejectedUntilMs: turn.now + REFUSE_MS })
       rejectCoordinator(turn, view, debtReason(exposure, limit, REFUSE_MS))
       view.hangUp = true

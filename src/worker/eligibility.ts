@@ -5,8 +5,8 @@ import { reason, type Reason } from '../model/reasons.ts'
 import { LEAST_MEMORY_MIB } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { Announced } from './attempts.ts'
-import { isOwn } from '../billing/worker/credit.ts'
-import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/allowance.ts'
+import { coordinatorPolicy } from './coordinator-policy.ts'
+import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
 
 const MIB = 1024 ** 2
@@ -38,7 +38,7 @@ export function obstacleTo(state: WorkerState, peer: string, announce: Announce,
  * for a member's app in a job of the owner, which could read or poison the owner's cache.
  */
 export function cacheUserOf(state: WorkerState, peer: string, announce: Announce): string | undefined {
-  if (!isOwn(state, peer) || announce.isMembersContainer === true) return undefined
+  if (!coordinatorPolicy(state, peer).hasOwnerAccess || announce.isMembersContainer === true) return undefined
   return announce.member === undefined ? peer : `${peer}/${announce.member}`
 }
 
@@ -51,10 +51,10 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
   if (platform === 'host') return programsRefused(state, peer, ofMember)
   const { exposure, isPrivate, ownerOnly = [] } = state.offered
-  if (ownerOnly.includes(platform) && (ofMember || !isOwn(state, peer)))
+  if (ownerOnly.includes(platform) && (ofMember || !coordinatorPolicy(state, peer).hasOwnerAccess))
     return reason('NOT_OWN_MACHINE', "this machine has no sandbox, so it runs only its owner's jobs")
   if (platform !== 'docker' || exposure === undefined) return undefined
-  if (!ofMember && (isPrivate === true || isOwn(state, peer))) return undefined
+  if (!ofMember && (isPrivate === true || coordinatorPolicy(state, peer).hasOwnerAccess)) return undefined
   return reason(
     'NOT_OWN_MACHINE',
     `this machine runs containers only for jobs and apps of its owner: ${exposure}; ` +
@@ -64,7 +64,7 @@ function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember
 
 function programsRefused(state: WorkerState, peer: string, ofMember: boolean): Reason | undefined {
   if (ofMember) return reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for jobs of its owner')
-  return isOwn(state, peer)
+  return coordinatorPolicy(state, peer).hasOwnerAccess
     ? undefined
     : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
 }
@@ -78,13 +78,13 @@ function gpuObstacle(state: WorkerState, peer: string, needs: RequirementsView, 
 
 function whyNoContainerGpus(state: WorkerState, peer: string, ofMember = false): string | undefined {
   const { obstacle, ownerOnly } = state.offered.containerGpus ?? {}
-  const isRefused = ownerOnly === true && (ofMember || !isOwn(state, peer))
+  const isRefused = ownerOnly === true && (ofMember || !coordinatorPolicy(state, peer).hasOwnerAccess)
   return obstacle ?? (isRefused ? "other people's jobs need Docker or Podman for that" : undefined)
 }
 
 /** Whether some kind of task of this coordinator can get a GPU. */
 function deliversGpus(state: WorkerState, peer: string): boolean {
-  if (isOwn(state, peer) && state.offered.platforms.includes('host')) return true
+  if (coordinatorPolicy(state, peer).hasOwnerAccess && state.offered.platforms.includes('host')) return true
   return (ownersOnly(state, peer, 'docker') ?? whyNoContainerGpus(state, peer)) === undefined
 }
 
@@ -118,7 +118,7 @@ export function lentMachine(state: WorkerState, coordinator: string) {
     platforms: offered.platforms.filter(platform => ownersOnly(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],
-    egress: isOwn(state, coordinator) || offered.egress,
+    egress: coordinatorPolicy(state, coordinator).hasOwnerAccess || offered.egress,
     numericClass: machine.numericClass,
     operator: config.operator,
     ...(config.name === undefined ? {} : { name: config.name }),

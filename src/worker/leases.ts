@@ -1,3 +1,4 @@
+import { chargedFor, isNew, recordOf } from '../billing/worker/accounts.ts'
 import { BUNDLE_LIMITS } from '../data/blocks/block-folder.ts'
 import { TokenBucket } from '../limits/rate.ts'
 import { fileListProblem } from '../model/files.ts'
@@ -8,13 +9,14 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { type Announced, giveBackLease, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
+import { giveBackLease } from './attempt-lifecycle.ts'
+import { type Announced, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
-import { chargedFor, recordOf } from './coordinator-records.ts'
-import { creditProblem, expectedPay, isNew, isOwn, lendsExtraRun } from '../billing/worker/credit.ts'
-import { unfairTo } from './coordinator-fairness.ts'
+import { creditProblem, expectedPay, lendsExtraRun } from '../billing/worker/credit.ts'
+import { unfairTo } from '../verification/worker/coordinator-fairness.ts'
+import { coordinatorPolicy } from './coordinator-policy.ts'
 import { cacheUserOf, isNearlyFull, lentDiskMiB, partsOfMachine } from './eligibility.ts'
-import { whyNoNewWork } from './owner/allowance.ts'
+import { whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 const MIB = 1024 ** 2
@@ -76,7 +78,9 @@ const WHOLE_MACHINE = 1 + 1e-6
  */
 export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
   const { attempts } = turn.state
-  const wasLong = ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) && !isOwn(turn.state, done.coordinator)
+  const wasLong =
+    ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) &&
+    coordinatorPolicy(turn.state, done.coordinator).enforcesQuotas
   const why =
     creditProblem(turn, done, 0n) ??
     resultsProblem(turn, done) ??
@@ -174,7 +178,10 @@ function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listB
  * @param bytes of the list
  */
 export function hasRoomForList(turn: WorkerTurn, whose: Whose, bytes: number, room = LIST_BYTES): boolean {
-  return isOwn(turn.state, whose.coordinator) || sharesFor(turn, whose, 'listBytes').hasRoom(whose.charged, bytes, room)
+  return (
+    !coordinatorPolicy(turn.state, whose.coordinator).enforcesQuotas ||
+    sharesFor(turn, whose, 'listBytes').hasRoom(whose.charged, bytes, room)
+  )
 }
 
 /** True where the results of a coordinator take so much that its leases may soon be declined until it has paid. */
@@ -183,7 +190,8 @@ export function crowds({ state, tally }: WorkerTurn, coordinator: string): boole
   const share = (most: number, of: (part: (typeof parts)[number]) => number): number =>
     parts.reduce((sum, part) => sum + of(part), 0) / most
   return (
-    (!isOwn(state, coordinator) && share(MOST_USERS, part => Number(part.results > 0)) > 1 / 2) ||
+    (coordinatorPolicy(state, coordinator).enforcesQuotas &&
+      share(MOST_USERS, part => Number(part.results > 0)) > 1 / 2) ||
     share(LIST_BYTES, part => part.listBytes) > CROWDED ||
     share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > CROWDED ||
     (parts.length > 0 &&
@@ -230,7 +238,7 @@ function newLeaseProblem(
   if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
     return reason('BUSY', `${kept} results wait here until it has decided on them and paid: no more are kept`)
   const mostUsers = isNew(state, peer) ? MOST_USERS : MOST_USERS_IF_PAID
-  if ((others >= mostUsers || otherMembers >= MOST_USERS) && !isOwn(state, peer))
+  if ((others >= mostUsers || otherMembers >= MOST_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // what runs already needs the other half
   if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))

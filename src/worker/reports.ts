@@ -1,16 +1,17 @@
 import type { EquivocationProof } from '../billing/ledger/payment-receipt.ts'
+import { recordOf } from '../billing/worker/accounts.ts'
 import { formatByc } from '../model/bytechip.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
 import { type CoordinatorReputation, faded, unfairness } from '../verification/rules/coordinator-reputation.ts'
 import { freeForMs } from './bidding.ts'
-import { recordOf } from './coordinator-records.ts'
 import { earningsToday, creditFor } from '../billing/worker/credit.ts'
-import { type Allowance, type Conditions, whyNoNewWork } from './owner/allowance.ts'
-import { priceRules } from './pricing.ts'
+import type { Allowance, Conditions } from './owner/allowance.ts'
+import { whyNoNewWork } from './owner/restrictions.ts'
+import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
 import type { Machine, WorkerState } from './state.ts'
-import { Tally } from './tally.ts'
+import { Tally } from '../billing/worker/tally.ts'
 
 interface RunningTask {
   readonly job: string

@@ -1,3 +1,4 @@
+import { recordOf } from '../billing/worker/accounts.ts'
 import { payFor, unpaidFor } from '../market/pricing.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { reason } from '../model/reasons.ts'
@@ -14,22 +15,19 @@ import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
 import { commitment, signAttestation } from '../verification/rules/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/rules/evidence.ts'
+import { cancelTask, removeAttempt, storeResult } from './attempt-lifecycle.ts'
 import {
-  cancelTask,
   type FinishedAttempt,
   isBrief,
   isFinished,
   type LeasedTask,
   localKey,
-  removeAttempt,
-  type StartedAttempt,
-  storeResult
+  type StartedAttempt
 } from './attempts.ts'
-import { recordOf } from './coordinator-records.ts'
 import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from '../billing/worker/credit.ts'
-import { expectDraw, noteDeed, noteFault, noteRecall } from './coordinator-fairness.ts'
+import { expectDraw, noteDeed, noteFault, noteRecall } from '../verification/worker/coordinator-fairness.ts'
 import { giveBackWaiting, hasRoomForList } from './leases.ts'
-import { runShareOf } from './owner/allowance.ts'
+import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
 

@@ -1,5 +1,5 @@
 import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
-import { isOwn } from '../billing/worker/credit.ts'
+import { coordinatorPolicy } from './coordinator-policy.ts'
 import { partsOfMachine } from './eligibility.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
@@ -81,7 +81,7 @@ function givingWayTo({ state, now }: WorkerTurn, charged: string, fetching: read
 
 /** Large tasks run one by one: two for each slot would keep others waiting for weeks. */
 function placesOf(state: WorkerState, task: LeasedTask): number {
-  return isOwn(state, task.coordinator) ? 1 : slotsTakenBy(state, task)
+  return coordinatorPolicy(state, task.coordinator).enforcesQuotas ? slotsTakenBy(state, task) : 1
 }
 
 /** The tasks handed over in advance for each slot take about this long together. */

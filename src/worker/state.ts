@@ -1,27 +1,28 @@
+import type { CoordinatorRecord, Earnings } from '../billing/worker/accounts.ts'
 import { DelayedMessages, type LogNote, NodeTurn } from '../kernel/turn.ts'
 import type { TokenBucket } from '../limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
-import { NightshiftError } from '../model/errors.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { Signer, Store } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
-import type { Message } from '../protocol/control.ts'
+import type { Announce, Message, Netting, Resume } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
-import { ATTEMPTS, Attempts, type ContentWait, type LeasedTask, type StartedAttempt, type Outcome } from './attempts.ts'
-import type { AuctionView } from './auction-history.ts'
-import { OWNER_COMMAND } from './availability.ts'
-import { LAST_OFFER_SEQ, type StandingBid } from './bidding.ts'
-import { type CoordinatorRecord, EARNINGS, loadRecords } from './coordinator-records.ts'
-import { DAYS, type Earnings } from '../billing/worker/credit.ts'
-import type { DueDraw } from './coordinator-fairness.ts'
-import type { WorkerExtension } from './extension.ts'
+import type { BatchMember } from '../verification/rules/audit-draw.ts'
+import {
+  Attempts,
+  type ContentWait,
+  type LeasedTask,
+  type Outcome,
+  type StartedAttempt,
+  type WorkerAttempt
+} from './attempts.ts'
 import type { Held } from './owner/admission.ts'
 import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
 import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
-import { Tally } from './tally.ts'
+import { Tally } from '../billing/worker/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 
 /** What a worker was started with. */
@@ -290,32 +291,54 @@ export class WorkerTurn extends NodeTurn<WorkerState, WorkerEffect> {
   }
 }
 
-/** Reads a worker's state back: the results it is bound to, its earnings, and what it remembers of coordinators. */
-export async function loadWorker(
-  store: Store,
-  signer: Signer,
-  config: WorkerConfig,
-  offered: Offered
-): Promise<WorkerState> {
-  const fresh = freshWorker(signer, config, offered)
-  const records = await loadRecords(signer.self, signer, store)
-  const stranger = [...records.values()]
-    .flatMap(({ channel }) => channel.kept)
-    .find(({ receipt }) => receipt.payee !== signer.self)
-  // coordinators do not know the new identity, so this worker would think that they lost their ledgers
-  if (stranger !== undefined)
-    throw new NightshiftError(
-      'NS_E_CONFIG',
-      `the receipts in this data folder are those of ${stranger.receipt.payee}, ` +
-        `and its identity.key makes this node ${signer.self}`,
-      { remedy: 'put the identity.key back that belongs to them; without it choose another --data for the new node' }
-    )
-  // the coordinator may have lost its acknowledgement as well, and may be about to fetch what it was shown
-  for await (const [key, attempt] of ATTEMPTS.entries(store))
-    fresh.attempts.set(key, { ...attempt, acknowledged: false, shown: 0 })
-  for await (const [coordinator, earned] of EARNINGS.entries(store)) fresh.earnings.set(coordinator, earned)
-  for await (const [date, earned] of DAYS.entries(store)) fresh.days.set(date, earned)
-  const command = await OWNER_COMMAND.get(store)
-  if (command !== undefined) fresh.owner.command = command
-  return { ...fresh, records, offerSeq: (await LAST_OFFER_SEQ.get(store)) ?? 0 }
+/** This worker's last bid for a job. It works on no other terms. */
+export interface StandingBid {
+  /** the job, as its coordinator announced it */
+  readonly announce: Announce
+  /** units for the announced work */
+  readonly price: bigint
+  readonly slots: number
+  /** it is for one run beyond the credit */
+  readonly isExtra: boolean
+  /** when it was made, milliseconds */
+  readonly at: number
 }
+
+/** A batch that was revealed. Its coordinator still has to show which of its results it audited. */
+export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'member'> {
+  readonly members: readonly BatchMember[]
+  readonly since: number
+}
+
+/** The last round of a job's auction that this worker was asked in. Amounts are ByteChips in decimal text. */
+export interface AuctionView {
+  readonly coordinator: string
+  readonly job: string
+  readonly app: string
+  readonly round: number
+  /** when it was last asked, milliseconds */
+  readonly at: number
+  /** rounds of the job in which it was asked */
+  readonly times: number
+  readonly asked: { readonly chunks: number; readonly workMs: number; readonly maxPrice: string }
+  /** `bid`: the coordinator has not said what came of the bid */
+  readonly state: 'bid' | 'no-bid' | 'won' | 'lost' | 'unneeded'
+  readonly bid?: { readonly price: string; readonly slots: number }
+  /** why it did not bid, lost or was not needed */
+  readonly reason?: Reason
+  /** `term`: price, time, failure or executions */
+  readonly lostOn?: { readonly term: string; readonly by: string; readonly perMille: number }
+}
+
+/** Where bank and netting (compat/bank) plug into the core. Like the core it is deterministic and free of I/O. */
+export interface WorkerExtension {
+  /** added to wallet.json */
+  readonly walletFields: object
+  /** added to the report on a coordinator's account */
+  accountFields(coordinator: string): object
+  /** added to the greeting */
+  resumeFields(coordinator: string): Partial<Resume>
+  onNetting(turn: WorkerTurn, coordinator: string, netting: Netting): void
+}
+
+export type LoadWorkerExtension = (state: WorkerState, store: Store) => Promise<WorkerExtension>

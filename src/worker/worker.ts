@@ -1,7 +1,8 @@
 import { reason } from '../model/reasons.ts'
 import type { Message } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { forgetUnneededContent, isFinished, localKey, removeAttempt } from './attempts.ts'
+import { forgetUnneededContent, removeAttempt } from './attempt-lifecycle.ts'
+import { isFinished, localKey } from './attempts.ts'
 import { onRoundResult } from './auction-history.ts'
 import { onDrain, onMachine, onOwnerNews, updateAllowance } from './availability.ts'
 import { declineToBid, offerChangedShares, onAnnounce, onPriced, sendOffers } from './bidding.ts'
@@ -15,7 +16,12 @@ import {
   watchCredit
 } from './coordinator-session.ts'
 import { countLoss } from '../billing/worker/credit.ts'
-import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './coordinator-fairness.ts'
+import {
+  forgetMissedDraws,
+  noteNeverDecided,
+  noteRenewal,
+  onDraw
+} from '../verification/worker/coordinator-fairness.ts'
 import { onLease, unrunLeft } from './leases.ts'
 import { onReceipt } from '../billing/worker/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'

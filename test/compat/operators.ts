@@ -1,3 +1,4 @@
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import type { Books } from '../../src/compat/bank/books.ts'
 import { type Bank, loadBank } from '../../src/compat/bank/coordinator.ts'
 import { encodeNetting, openNetting, type SignedNetting, signOwnership } from '../../src/compat/bank/documents.ts'
@@ -5,6 +6,7 @@ import { answer, finishNetting, propose } from '../../src/compat/bank/netting.ts
 import { type BankedAccount, loadPayee } from '../../src/compat/bank/worker.ts'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
+import { attachExtension } from '../../src/coordinator/extension.ts'
 import { loadCoordinator } from '../../src/coordinator/restore.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
@@ -13,9 +15,9 @@ import { highest } from '../../src/billing/ledger/payment-channel.ts'
 import type { SignedReceipt } from '../../src/billing/ledger/payment-receipt.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
 import { Message } from '../../src/protocol/control.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { coordinatorAccounts } from '../../src/worker/reports.ts'
-import { loadWorker, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
+import { loadWorker } from '../../src/worker/restore.ts'
+import { type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { Dice } from '../../src/cluster/chaos/dice.ts'
 import { SimulatedDisk } from '../simulation/world/disk.ts'
@@ -53,7 +55,8 @@ export class Coordinator extends Node {
     if (diskLost) this.disk = newDisk()
     const config = { trusted: new Set<string>(), user: 'local', defaultBudget: 1n, leaseTtlMs: 10_000, platforms: [] }
     this.state = await loadCoordinator(this.disk, { signer: namedSigner(this.name), bootId: '0'.repeat(32) }, config, 0)
-    this.state.extension = this.bank = await loadBank(this.state, this.disk)
+    this.bank = await loadBank(this.state, this.disk)
+    attachExtension(this.state, this.bank)
   }
 
   async transact<A extends unknown[], T>(decide: (turn: Turn, books: Books, ...args: A) => T, ...args: A): Promise<T> {

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { ImageCredentials } from '../../src/coordinator/io/job-images.ts'
+import { ImageCredentials } from '../../src/coordinator/io/image-credentials.ts'
 import { folder } from '../support/folder.ts'
 import { Bench } from './support.ts'
 

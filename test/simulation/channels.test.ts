@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { channelOf, postedTo } from '../../src/billing/coordinator/receipts.ts'
 import { adoptReceipts } from '../../src/billing/coordinator/takeover.ts'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { proofOf } from '../../src/billing/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
-import { Tally } from '../../src/worker/tally.ts'
+import { Tally } from '../../src/billing/worker/tally.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 

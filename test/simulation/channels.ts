@@ -1,6 +1,6 @@
 import { channelOf, postedTo, promised } from '../../src/billing/coordinator/receipts.ts'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
 import type { WorkerState } from '../../src/worker/state.ts'
 
 /**

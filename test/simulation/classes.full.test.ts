@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { RETURN_MS } from '../../src/coordinator/state.ts'
 import { reason } from '../../src/model/reasons.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
-import { unfairTo } from '../../src/worker/coordinator-fairness.ts'
+import { unfairTo } from '../../src/verification/worker/coordinator-fairness.ts'
 import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
-import type { CoordinatorEffect, CoordinatorEvent } from '../../src/coordinator/events.ts'
+import type { CoordinatorEffect } from '../../src/coordinator/effects.ts'
+import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import type { CoordinatorConfig, CoordinatorState } from '../../src/coordinator/state.ts'

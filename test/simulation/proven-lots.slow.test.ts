@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
-import { noteExpiry } from '../../src/coordinator/scheduling/eligibility.ts'
+import { noteExpiry } from '../../src/coordinator/scheduling/lease-backoff.ts'
 import { provenAwards, provenCheckers } from '../../src/verification/collusion/checkers.ts'
 import { longestPatienceOf, patienceFor } from '../../src/verification/collusion/turn-facts.ts'
 import { Turn } from '../../src/coordinator/turn.ts'

@@ -10,15 +10,15 @@ import {
   type SignedReceipt,
   signReceipt
 } from '../../src/billing/ledger/payment-receipt.ts'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { isFinished, type WorkerAttempt } from '../../src/worker/attempts.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
-import { expectDraw } from '../../src/worker/coordinator-fairness.ts'
+import { expectDraw } from '../../src/verification/worker/coordinator-fairness.ts'
 import { WorkerEffectRunner } from '../../src/worker/effect-runner.ts'
 import { WorkerTurn } from '../../src/worker/state.ts'
-import { Tally } from '../../src/worker/tally.ts'
+import { Tally } from '../../src/billing/worker/tally.ts'
 import { handleWorkerEvent } from '../../src/worker/worker.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { namedSigner } from '../support/signer.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { namedSigner } from '../support/signer.ts'
 import { Bench, JOB } from './bench.ts'
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { isFinished } from '../../src/worker/attempts.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '8.8.8.8'

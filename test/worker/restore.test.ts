@@ -3,7 +3,7 @@ import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
 import { channelId, NO_RECEIPT_HASH, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
 import type { Store } from '../../src/model/services.ts'
 import { ATTEMPTS } from '../../src/worker/attempts.ts'
-import { loadWorker } from '../../src/worker/state.ts'
+import { loadWorker } from '../../src/worker/restore.ts'
 import { namedSigner } from '../support/signer.ts'
 import { Bench, JOB } from './bench.ts'
 

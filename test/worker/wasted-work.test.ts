@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest'
+import { recordOf } from '../../src/billing/worker/accounts.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { reason } from '../../src/model/reasons.ts'
-import { recordOf } from '../../src/worker/coordinator-records.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { Bench, JOB } from './bench.ts'
 

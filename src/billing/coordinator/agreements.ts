@@ -1,16 +1,19 @@
-import { escrowAccount } from '../ledger/accounts.ts'
+import { executionsWanted } from '../../coordinator/scheduling/work-left.ts'
+import { type AttemptId, attemptKey } from '../../model/task.ts'
+import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
+import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
 import { type AgreedPay, agreedPay, limited } from '../../market/pricing.ts'
 import { MOST_UNITS } from '../../model/bytechip.ts'
-import { attemptsIn, hostOf } from '../../coordinator/attempt.ts'
+import { type Attempt, attemptsIn, hostOf } from '../../coordinator/attempt.ts'
 import type { Award } from '../../coordinator/awards.ts'
-import { executionsWanted } from '../../coordinator/scheduling/auction.ts'
 import { workersThere } from '../../verification/collusion/credit.ts'
 import { participants } from '../../coordinator/scheduling/eligibility.ts'
-import { askedPrice, workMs } from '../../coordinator/scheduling/estimates.ts'
-import { COALITION, independentAmong, worksForFree } from '../../coordinator/scheduling/trust.ts'
+import { workMs } from '../../coordinator/scheduling/estimates.ts'
 import { chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { fundsOf } from './funds.ts'
+import { fundsOf, takeFunds } from './funds.ts'
+import { billingOf, billingPolicy } from './policy.ts'
+import { askedPrice } from './prices.ts'
 import { releaseUnused } from './settlement.ts'
 
 // A lease holds the pay of the longest run, and a stranger can sit on it for that long. So half of a job's money is
@@ -18,7 +21,7 @@ import { releaseUnused } from './settlement.ts'
 
 /** True when there is money for another chunk of this worker. The owner's own machines need none. */
 export function canAfford(turn: Turn, job: Job, award: Award): boolean {
-  return worksForFree(turn.state, job, award.worker) || moneyFor(turn, job, award) !== undefined
+  return !billingPolicy(turn.state, job, award.worker).usesEscrow || moneyFor(turn, job, award) !== undefined
 }
 
 /**
@@ -45,7 +48,7 @@ export function findMoney(turn: Turn, job: Job): boolean {
 
 /** What the next lease of this worker agrees on. Where the money does not last for the longest run, what there is. */
 export function agreementFor(turn: Turn, job: Job, award: Award): Required<AgreedPay> {
-  if (worksForFree(turn.state, job, award.worker)) return longestRun(job, award, MOST_UNITS)
+  if (!billingPolicy(turn.state, job, award.worker).usesEscrow) return longestRun(job, award, MOST_UNITS)
   const agreed = longestRun(job, award)
   const money = moneyFor(turn, job, award) ?? agreed.price
   return money < agreed.price ? limited(agreed, money) : agreed
@@ -99,9 +102,30 @@ function countShares({ state }: Turn, job: Job): Shares {
       held.set(hostOf(attempt), (held.get(hostOf(attempt)) ?? 0n) + attempt.price)
       total += attempt.price
     }
-  const hosts = independentAmong(participants(state, job).filter(({ peer }) => !worksForFree(state, job, peer)))
+  const hosts = independentAmong(
+    participants(state, job).filter(({ peer }) => billingPolicy(state, job, peer).usesEscrow)
+  )
   const beyondCoalition = Math.min(hosts, Math.max(2, Math.floor(COALITION * hosts) + 1))
   // the next run may be late, and need a copy
   const runs = held.size + Math.max(1, executionsWanted(job)) + 1
   return { held, total, shares: Math.max(1, Math.min(beyondCoalition, runs)) }
+}
+
+/** Reserves the price of a new attempt in the job's escrow account. */
+export function holdPayment(turn: Turn, job: Job, id: AttemptId, attempt: Attempt): void {
+  if (!billingOf(attempt).usesEscrow) return
+  takeFunds(turn, job, attempt.price)
+  turn.book({
+    key: `lease:${attemptKey(id)}`,
+    transfers: [
+      {
+        kind: 'hold',
+        holdId: attempt.holdId,
+        debit: escrowAccount(job.record.id),
+        credit: peerAccount(attempt.worker),
+        amount: attempt.price,
+        ref: { job: id.jobId, chunk: id.chunk, epoch: id.epoch }
+      }
+    ]
+  })
 }

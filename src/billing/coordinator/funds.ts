@@ -1,3 +1,5 @@
+import { executionsWanted } from '../../coordinator/scheduling/work-left.ts'
+import { runsHere } from '../../verification/local-checks.ts'
 import { type Account, available, balance, escrowAccount, MINT, peerAccount, userAccount } from '../ledger/accounts.ts'
 import type { Transfer } from '../ledger/journal-entry.ts'
 import { CHOSEN_KEY } from '../ledger/ledger.ts'
@@ -5,15 +7,14 @@ import { chunkPrice } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
-import { executionsWanted } from '../../coordinator/scheduling/auction.ts'
 import { workMs } from '../../coordinator/scheduling/estimates.ts'
-import { runsHere } from '../../coordinator/scheduling/trust.ts'
 import type { CoordinatorEvent } from '../../coordinator/events.ts'
 import type { Job, JobRecord } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { CONTRIBUTORS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { checkLimit, countSpending, limitLeft, limitRemedy, limitText } from './monthly-limit.ts'
+import { hasFreeWorkers } from './policy.ts'
 
 // Each user has a purse: an account in the ledger, and what workers have earned here that the operator has linked to
 // the user. A job takes money out of it when its chunks are leased: what the chunks left are estimated to cost, and
@@ -90,7 +91,7 @@ function withdrawals(state: CoordinatorState, { record }: Job, amount: bigint): 
 export function checkFunds(turn: Turn, job: Job): void {
   const { state } = turn
   const { record, needs } = job
-  if ((state.ownMachines.size > 0 && record.user === state.config.user) || runsHere(state, job)) return
+  if (hasFreeWorkers(state, job) || runsHere(state, job)) return
   const there = purseOf(state, record.user)
   const chunk = chunkPrice(needs, workMs(job), 1000)
   const least = chunk < record.budget ? chunk : record.budget

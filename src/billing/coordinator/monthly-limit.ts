@@ -1,19 +1,8 @@
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { CoordinatorState } from '../../coordinator/state.ts'
+import type { CoordinatorState, Spending } from '../../coordinator/state.ts'
 import { SPENDING } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-
-// A user may have a limit: the most that all their jobs together may take out of the purse in a calendar month. It
-// holds at every lease, so that many jobs at once cannot pass it. What jobs give back at their end does not count.
-
-/** What a user's jobs have cost, and the most that they may. */
-export interface Spending {
-  /** most in a calendar month, units; unset: no limit */
-  readonly limit?: bigint
-  /** units by month, newest first */
-  readonly months: Readonly<Record<string, bigint>>
-}
 
 /** Months that are remembered. */
 const MOST_MONTHS = 24

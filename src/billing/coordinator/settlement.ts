@@ -1,3 +1,5 @@
+import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
+import { isAdaptive } from '../../verification/policy.ts'
 import { escrowAccount, MINT, peerAccount, sumIdOf } from '../ledger/accounts.ts'
 import type { Transfer } from '../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../ledger/payment-channel.ts'
@@ -7,11 +9,11 @@ import { type Attempt, attemptsIn, become, hostOf, listSize, type RevealedAttemp
 import { setChunkState } from '../../coordinator/scheduling/attempts.ts'
 import { workersThere } from '../../verification/collusion/credit.ts'
 import { calibrationOf, timesShown } from '../../coordinator/scheduling/estimates.ts'
-import { COALITION, independentAmong, isAdaptive } from '../../coordinator/scheduling/trust.ts'
 import { type Chunk, chunksAt, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { SHORT_LIST } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { billingOf } from './policy.ts'
 
 /** A verified result is paid after this long at the latest. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -66,7 +68,9 @@ const MOST_MEDIANS = 4
  * what was held for them is free again.
  */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
-  const accepted = attemptsIn(chunk, 'VERIFIED').filter(({ own, holdId }) => own === true || holdId !== '')
+  const accepted = attemptsIn(chunk, 'VERIFIED').filter(
+    attempt => !billingOf(attempt).usesEscrow || attempt.holdId !== ''
+  )
   const times = accepted.map(shownMs).sort((a, b) => a - b)
   // before these runs count for their hosts: one chunk may well be long
   const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
@@ -170,10 +174,10 @@ export function releaseUnused(turn: Turn, job: Job): boolean {
 
 /** Lowers what an attempt is paid, and frees what is held beyond that. Nothing is held for own machines. */
 function lowerPrice({ record }: Job, chunk: Chunk, attempt: Attempt, price: bigint): readonly Transfer[] {
-  const { holdId, epoch, own } = attempt
+  const { holdId, epoch } = attempt
   const amount = attempt.price - price
   attempt.price = price
-  if (amount === 0n || own === true) return []
+  if (amount === 0n || !billingOf(attempt).usesEscrow) return []
   return [{ kind: 'reduce', holdId, amount, ref: { job: record.id, chunk: chunk.index, epoch } }]
 }
 
@@ -208,8 +212,9 @@ export function addUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void
 }
 
 /** A worker is owed its price for a stored chunk. Own machines are owed nothing. */
-export function oweWorker(state: CoordinatorState, job: Job, { worker, price, own }: Attempt): void {
-  if (price === 0n || own === true) return
+export function oweWorker(state: CoordinatorState, job: Job, attempt: Attempt): void {
+  const { worker, price } = attempt
+  if (price === 0n || !billingOf(attempt).usesEscrow) return
   state.unpaid.set(worker, (state.unpaid.get(worker) ?? 0n) + price)
   job.owed += price
 }
@@ -298,7 +303,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price
       if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
-      if (attempt.own !== true) continue
+      if (billingOf(attempt).usesEscrow) continue
       record.ownWork += attempt.price
       record.ownUncounted[attempt.worker] = (record.ownUncounted[attempt.worker] ?? 0n) + attempt.price
     }

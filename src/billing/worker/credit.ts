@@ -1,22 +1,16 @@
 import { withBigints } from '../../kernel/collection.ts'
 import { stored } from '../../kernel/stored.ts'
+import { coordinatorPolicy } from '../../worker/coordinator-policy.ts'
 import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
 import { type AgreedPay, payFor } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { SHARED_ADDRESS } from '../../protocol/transport.ts'
 import type { FinishedAttempt, WorkerAttempt } from '../../worker/attempts.ts'
-import {
-  chargedFor,
-  EARNINGS,
-  forgetFirst,
-  hasPaid,
-  paidBy,
-  recordOf,
-  saveRecord
-} from '../../worker/coordinator-records.ts'
+import { chargedFor, type Earnings, isNew, paidBy, recordOf } from './accounts.ts'
+import { EARNINGS, forgetFirst, hasPaid, saveRecord } from './coordinator-records.ts'
 import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
-import type { Outstanding } from '../../worker/tally.ts'
+import type { Outstanding } from './tally.ts'
 
 /** Pay for a chunk that takes as long as those of its coordinator usually do. */
 export function expectedPay(state: WorkerState, coordinator: string, agreed: AgreedPay): bigint {
@@ -109,7 +103,7 @@ const LOSS_MS = 24 * 3600 * 1000
 export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Charged, units: bigint): void {
   const { state, now } = turn
   // what its owner took back was for its owner
-  if (isOwn(state, coordinator)) return
+  if (!coordinatorPolicy(state, coordinator).limitsCredit) return
   const losses = membersLosses(state, coordinator, now)
   if (member !== undefined) losses.set(member, (losses.get(member) ?? 0n) + units)
   const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
@@ -136,19 +130,6 @@ export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigin
     addForADay(turn, state.newcomersSums, chargedFor(state, coordinator), more)
 }
 
-/**
- * True until a coordinator has paid its first credit back, and again once it had too much for nothing. Those of this
- * machine's owner never are.
- */
-export function isNew(state: WorkerState, coordinator: string): boolean {
-  const { unpaidLoss } = recordOf(state, coordinator)
-  return !isOwn(state, coordinator) && paidBy(state, coordinator) - 2n * unpaidLoss < state.config.creditLimit
-}
-
-export function isOwn({ config }: WorkerState, coordinator: string): boolean {
-  return config.own?.has(coordinator) === true
-}
-
 /** New coordinators that are remembered while they are away: their keys cost nothing. */
 const MOST_REMEMBERED = 1000
 /** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
@@ -158,7 +139,7 @@ export function forgetNewcomers(turn: WorkerTurn): void {
   const { state } = turn
   const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
   forgetFirst(turn, MOST_REMEMBERED, (peer, { channel }) => {
-    const isSpared = busy.has(peer) || isOwn(state, peer) || hasPaid(state, peer)
+    const isSpared = busy.has(peer) || !coordinatorPolicy(state, peer).limitsCredit || hasPaid(state, peer)
     return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_AS_ONE)
   })
 }
@@ -212,7 +193,7 @@ function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
  */
 export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint): Reason | undefined {
   const { coordinator, member, charged } = debtor
-  if (isOwn(turn.state, coordinator)) return undefined
+  if (!coordinatorPolicy(turn.state, coordinator).limitsCredit) return undefined
   const credit = creditFor(turn, coordinator, member, charged)
   const { exposure, promised, limit, lost } = credit
   if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, debtor, credit, price)
@@ -292,16 +273,6 @@ export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigi
   const text = `paid ${formatByc(amount)} BYC for work that comes to ${formatByc(price)} BYC`
   turn.warn(text, { coordinator, ...id })
   addLoss(turn, attempt, price - amount)
-}
-
-/** What came of the work for one coordinator, or of one day. */
-export interface Earnings {
-  /** price of the accepted results, units */
-  readonly amount: bigint
-  readonly accepted: number
-  readonly rejected: number
-  /** how long the tasks of the accepted ones took, milliseconds */
-  readonly ranMs: number
 }
 
 /** by date, in UTC; a little over a year */

@@ -1,3 +1,4 @@
+import { removeAttempt } from '../../worker/attempt-lifecycle.ts'
 import { holdIdOf } from '../ledger/accounts.ts'
 import { highest, restoreFromAck, takeReceipt } from '../ledger/payment-channel.ts'
 import { type EquivocationProof, receiptFromWire, signAck } from '../ledger/payment-receipt.ts'
@@ -10,20 +11,19 @@ import { MerkleTree } from '../../util/merkle-tree.ts'
 import { signAttestation } from '../../verification/rules/commitment.ts'
 import { SEAL_END, type SealedLine, sealHead, sealLine } from '../../verification/rules/sealed-file.ts'
 import type { PaymentLine, WorkerStatement } from '../../verification/rules/worker-receipt.ts'
-import { type FinishedAttempt, isFinished, removeAttempt } from '../../worker/attempts.ts'
+import { type FinishedAttempt, isFinished } from '../../worker/attempts.ts'
+import { type CoordinatorRecord, type Earnings, recordOf } from './accounts.ts'
 import {
-  type CoordinatorRecord,
   EARNINGS,
   forgetUnexplained,
   loadRecords,
   PAID_WORK,
   type PaidWork,
-  recordOf,
   saveRecord
-} from '../../worker/coordinator-records.ts'
+} from './coordinator-records.ts'
 import { equivocationReason, rejectCoordinator } from '../../worker/coordinator-session.ts'
-import { countEarnings, type Earnings, forgetNewcomers, setOwedInSum, setPaid } from './credit.ts'
-import { noteDeed } from '../../worker/coordinator-fairness.ts'
+import { countEarnings, forgetNewcomers, setOwedInSum, setPaid } from './credit.ts'
+import { noteDeed } from '../../verification/worker/coordinator-fairness.ts'
 import type { WorkerTurn } from '../../worker/state.ts'
 
 /**

@@ -1,12 +1,11 @@
+import { recordOf } from '../../billing/worker/accounts.ts'
 import { stored } from '../../kernel/stored.ts'
 import { highest } from '../../billing/ledger/payment-channel.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'
-import { recordOf } from '../../worker/coordinator-records.ts'
-import type { LoadWorkerExtension, WorkerExtension } from '../../worker/extension.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
-import type { WorkerState } from '../../worker/state.ts'
+import type { LoadWorkerExtension, WorkerExtension, WorkerState } from '../../worker/state.ts'
 import { AGREEMENT_CODEC } from './books.ts'
 import {
   claimOf,

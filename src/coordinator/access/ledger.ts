@@ -5,6 +5,7 @@ import { balancesLine, journalLines, newestEntries } from '../../billing/ledger/
 import { entryTexts, ledgerAt } from '../../billing/ledger/stored-ledger.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { attachedExtension } from '../extension.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { purseOf } from '../../billing/coordinator/funds.ts'
 import { spendingOf } from '../../billing/coordinator/monthly-limit.ts'
@@ -26,7 +27,7 @@ export class LedgerAccess {
   }
 
   get extension() {
-    return this.#io.state.extension
+    return attachedExtension(this.#io.state)
   }
 
   /** Runs `decide` in a turn, and resolves once its writes are on disk. It may throw only before its first change. */

@@ -12,7 +12,7 @@ import type { BlobStore, Store, Write } from '../../model/services.ts'
 import type { DiskReserve } from '../../fs/disk-reserve.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
-import type { ImageCredentials } from './job-images.ts'
+import type { ImageCredentials } from './image-credentials.ts'
 
 /** A block whose files were uploaded before. */
 export interface PushedBlock extends Omit<Block, 'hash'> {

@@ -11,8 +11,8 @@ import type { CoordinatorEvent } from '../events.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { BlockRegistry } from './block-registry.ts'
 import type { JobContentLocks } from './content/job-locks.ts'
+import type { ImageCredentials } from './image-credentials.ts'
 import type { JobListeners, JobLogs } from './job-logs.ts'
-import type { ImageCredentials } from './job-images.ts'
 import type { StepProgress } from './step-progress.ts'
 
 export interface OpenPlace {

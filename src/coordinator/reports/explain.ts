@@ -1,22 +1,16 @@
+import { askedPrice } from '../../billing/coordinator/prices.ts'
 import { type BidOutcome, type ScoreTerms, total } from '../../market/auction.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import { roundResultOf } from '../scheduling/auction.ts'
-import { comparesByClass, workerClass } from '../scheduling/comparability.ts'
+import { comparesByClass, workerClass } from '../../verification/comparability.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
-import {
-  askedPrice,
-  calibrationOf,
-  costTerms,
-  estimateOf,
-  paceOf,
-  valuePerMs,
-  workMs
-} from '../scheduling/estimates.ts'
+import { leasesLeft } from '../scheduling/capacity.ts'
+import { calibrationOf, estimateOf, paceOf, valuePerMs, workMs } from '../scheduling/estimates.ts'
 import { decisiveClasses } from '../../verification/collusion/decisive-classes.ts'
-import { leasesLeft } from '../scheduling/leases.ts'
+import { costTerms } from '../scheduling/placement.ts'
 import { whyStalled } from '../stalled.ts'
 import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'

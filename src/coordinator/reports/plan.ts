@@ -1,23 +1,23 @@
+import { askedPrice, priceCeiling } from '../../billing/coordinator/prices.ts'
 import { priceTooHigh } from '../../market/auction.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
+import { runsHere } from '../../verification/local-checks.ts'
+import { executionsOf, isAdaptive } from '../../verification/policy.ts'
 import { auditRate } from '../../verification/rules/worker-reputation.ts'
 import type { ChunkCount } from '../io/partition.ts'
-import { priceCeiling } from '../scheduling/auction.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
 import {
-  askedPrice,
   calibrationOf,
-  costTerms,
   ENOUGH_DURATIONS,
   estimateOf,
-  executionsOf,
   p90Ms,
   paceOf,
   valuePerMs,
   workMs
 } from '../scheduling/estimates.ts'
-import { isAdaptive, passesFor, reputationLevelOf, runsHere } from '../scheduling/trust.ts'
+import { passesFor, reputationLevelOf } from '../../verification/trust.ts'
+import { costTerms } from '../scheduling/placement.ts'
 import { learnFromEarlierJobs } from '../scheduling/work-left.ts'
 import { whyStalled } from '../stalled.ts'
 import { type Job, newChunk } from '../job-state.ts'

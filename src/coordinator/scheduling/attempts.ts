@@ -1,7 +1,10 @@
+import { billingOf } from '../../billing/coordinator/policy.ts'
 import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive, attemptIsOpen, type ChunkState, moveChunk } from '../../model/states.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { type Backoff, backoff } from '../../util/backoff.ts'
+import { canRunReference } from '../../verification/local-checks.ts'
+import { fixedReplicas } from '../../verification/policy.ts'
 import { type Evidence, evidenceToWire } from '../../verification/rules/evidence.ts'
 import { withNodeFailure } from '../../verification/rules/worker-reputation.ts'
 import {
@@ -22,10 +25,10 @@ import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { noteMissed } from '../../verification/collusion/unable-hosts.ts'
 import { slotsOf } from '../workers.ts'
-import { chunkNumericClass } from './comparability.ts'
+import { chunkNumericClass } from '../../verification/comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
 import { earnLeases } from './leases-in-vain.ts'
-import { canRunReference, fixedReplicas, reputationOf } from './trust.ts'
+import { reputationOf } from '../../verification/trust.ts'
 
 /** The attempt a message speaks of, if it is this worker's and still open: anything else is stale. */
 export function findAttempt(state: CoordinatorState, worker: string, id: AttemptId | undefined): Found | undefined {
@@ -258,7 +261,7 @@ export function tellAccepted(turn: Turn, found: Found): void {
       attempt: idOf(found),
       accepted: true,
       amount: found.attempt.price,
-      ...(found.attempt.own === true ? { inSum: true } : {})
+      ...(billingOf(found.attempt).usesEscrow ? {} : { inSum: true })
     }
   })
 }

@@ -1,3 +1,4 @@
+import { priceCeiling, priceCeilingFor } from '../../billing/coordinator/prices.ts'
 import {
   closeRound,
   openRound,
@@ -9,20 +10,20 @@ import {
   withBid,
   withRefusal
 } from '../../market/auction.ts'
-import { chunkPrice } from '../../market/pricing.ts'
-import { formatByc, MOST_UNITS } from '../../model/bytechip.ts'
+import { formatByc } from '../../model/bytechip.ts'
 import { reason } from '../../model/reasons.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import { signDocument } from '../../protocol/signed-document.ts'
+import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { obstacles } from './eligibility.ts'
-import { costTerms, estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
+import { estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
 import { explain, keptReason } from './explanations.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
-import { COALITION, independentAmong, plannedReplicas, worksForFree } from './trust.ts'
+import { costTerms, obstacles } from './placement.ts'
+import { executionsWanted, pendingChunks } from './work-left.ts'
 
 /** Bids hold this long at most, whatever they say. */
 const MAX_BID_MS = 60_000
@@ -87,31 +88,6 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
     appHash: record.spec.app.hash,
     appName: record.spec.app.manifest.name
   }
-}
-
-/** The most one chunk may cost: the submitter's limit, else four times the suggested tariff within the budget. */
-export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
-  const { spec, maxPrice } = job.record
-  if (spec.config.maxPrice !== undefined) return maxPrice
-  const fair = 4n * chunkPrice(job.needs, forMs, 1000)
-  return fair < maxPrice ? fair : maxPrice
-}
-
-/**
- * Own machines may ask any price, because it is not paid. That of others is for the announced time, which gives their
- * rate: the estimate may leap while the round is open.
- */
-function priceCeilingFor(state: CoordinatorState, job: Job, peer: string): bigint {
-  return worksForFree(state, job, peer) ? MOST_UNITS : priceCeiling(job, job.announcedMs)
-}
-
-export function pendingChunks(job: Job): number {
-  return job.wanting.size + job.chunks.length - job.freshFrom
-}
-
-/** Leases that the waiting chunks will need, as far as it is known. */
-export function executionsWanted(job: Job): number {
-  return job.wanting.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
 }
 
 function dropStaleAwards(turn: Turn, job: Job): void {

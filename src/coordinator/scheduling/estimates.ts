@@ -1,4 +1,3 @@
-import { type ScoreTerms, scoreTerms } from '../../market/auction.ts'
 import {
   type Calibration,
   calibrationFor,
@@ -9,23 +8,13 @@ import {
 } from '../../market/estimate.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { imageBytes } from '../../model/machine.ts'
-import { TRUSTED_AUDIT_RATE } from '../../verification/rules/audit-draw.ts'
-import { auditRate, failureChance } from '../../verification/rules/worker-reputation.ts'
+import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
+import { plannedReplicas } from '../../verification/policy.ts'
 import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import {
-  COALITION,
-  fixedReplicas,
-  independentAmong,
-  isNamed,
-  passesFor,
-  plannedReplicas,
-  reputationLevelOf,
-  reputationOf,
-  worksForFree
-} from './trust.ts'
+import { isNamed, reputationOf } from '../../verification/trust.ts'
 
 /** Measured durations are used from so many on; before, the submitter's estimate. */
 export const ENOUGH_DURATIONS = 5
@@ -123,23 +112,6 @@ export function estimateOf(state: CoordinatorState, job: Job, worker: WorkerView
   })
 }
 
-/** Runs that an accepted chunk takes with this worker, checks included. */
-export function executionsOf(state: CoordinatorState, job: Job, worker: string, now: number): number {
-  switch (reputationLevelOf(state, job, worker, now)) {
-    case 'trusted':
-      return 1 + TRUSTED_AUDIT_RATE
-    case 'established':
-      return fixedReplicas(job) ?? 1 + auditRate(passesFor(state, job, worker, now), job.policy)
-    default:
-      return plannedReplicas(job)
-  }
-}
-
-/** What a worker is likely to ask for a chunk, by its offer, units. */
-export function askedPrice(state: CoordinatorState, job: Job, { peer, offer }: WorkerView): bigint {
-  return worksForFree(state, job, peer) ? 0n : chunkPrice(job.needs, workMs(job), offer?.priceLevel ?? 1000)
-}
-
 /** V of the score: the value of a millisecond of waiting, units. It is the same for every bid of a job. */
 export function valuePerMs(job: Job, slots: number, now: number): number {
   const work = workMs(job)
@@ -150,24 +122,6 @@ export function valuePerMs(job: Job, slots: number, now: number): number {
     (Number(chunkPrice(job.needs, work, 1000)) / work) *
     urgency((left * plannedReplicas(job) * work) / Math.max(1, slots), leftMs)
   )
-}
-
-/** The expected cost of a chunk at this worker for this price, by its terms. */
-export function costTerms(
-  turn: Turn,
-  job: Job,
-  worker: WorkerView | undefined,
-  bid: { readonly worker: string; readonly price: bigint },
-  value: number
-): ScoreTerms {
-  const { state, now } = turn
-  return scoreTerms({
-    price: worksForFree(state, job, bid.worker) ? 0 : Number(bid.price),
-    expectedMs: worker === undefined ? workMs(job) : estimateOf(state, job, worker, nextInputBytes(job)).expectedMs,
-    failureChance: failureChance(reputationOf(state, bid.worker)),
-    executions: executionsOf(state, job, bid.worker, now),
-    valuePerMs: value
-  })
 }
 
 /** Time that the input of the job's next chunk takes to get to a worker; 0 while its bandwidth is not known. */

@@ -1,7 +1,7 @@
 import { type Reason, shortened } from '../../model/reasons.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
-import { isNamed } from './trust.ts'
+import { isNamed } from '../../verification/trust.ts'
 
 /** Each key of a stranger can say kilobytes to each of thousands of jobs, so they share the room. */
 const CHARS = { ofAll: 4_000_000, least: 64 } as const

@@ -4,7 +4,7 @@ import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isNamed } from './trust.ts'
+import { isNamed } from '../../verification/trust.ts'
 
 // Each lease of a stranger stays in the journal for good, and to end it without a result costs a new key nothing. So
 // leases are earned by results, and the keys of a host share the few that are not.

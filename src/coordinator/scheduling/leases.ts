@@ -1,44 +1,31 @@
+import { billingPolicy } from '../../billing/coordinator/policy.ts'
 import { isWarmApp } from '../../model/block.ts'
 import { createHash } from 'node:crypto'
-import { escrowAccount, holdIdOf, peerAccount } from '../../billing/ledger/accounts.ts'
-import { bestOfThree, total } from '../../market/auction.ts'
-import { prefetchDepth } from '../../market/estimate.ts'
 import type { WaitingJob } from '../../market/job-queue.ts'
-import { attemptIsOpen, moveChunk } from '../../model/states.ts'
+import { moveChunk } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
+import { once } from '../../util/once.ts'
+import { canSkipCommitment, prepareVerification } from '../../verification/pipeline/lease-setup.ts'
+import { decidesItsClass, isAdaptive, isNewcomer, verificationPolicy } from '../../verification/policy.ts'
 import { lotHash, lotOf } from '../../verification/rules/audit-draw.ts'
-import { circuitOf } from '../../verification/rules/worker-reputation.ts'
-import { type Attempt, openAttempts, revealedAttempts } from '../attempt.ts'
-import { agreementFor, canAfford, findMoney } from '../../billing/coordinator/agreements.ts'
-import { takeFunds } from '../../billing/coordinator/funds.ts'
+import { type Attempt, revealedAttempts } from '../attempt.ts'
+import { agreementFor, findMoney, holdPayment } from '../../billing/coordinator/agreements.ts'
 import type { Award } from '../awards.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
-import { comparesByClass, comparesBytes, workerClass } from './comparability.ts'
+import { comparesByClass, workerClass } from '../../verification/comparability.ts'
 import { decisiveClasses } from '../../verification/collusion/decisive-classes.ts'
-import { attemptsWanted, isOnTrial } from './eligibility.ts'
-import {
-  costTerms,
-  ENOUGH_DURATIONS,
-  estimateOf,
-  nextInputBytes,
-  paceOf,
-  transferMs,
-  valuePerMs,
-  workMs
-} from './estimates.ts'
-import { decidesAlone, isAdaptive, isProven, passesFor, plannedReplicas, reputationOf, worksForFree } from './trust.ts'
-import { noLeaseLeft, spendLease } from './leases-in-vain.ts'
-import { noteLeftOut } from '../../verification/collusion/left-out.ts'
+import { attemptsWanted } from './eligibility.ts'
+import { ENOUGH_DURATIONS, estimateOf, valuePerMs, workMs } from './estimates.ts'
+import { spendLease } from './leases-in-vain.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { provenAwards } from '../../verification/collusion/checkers.ts'
-import { countBegun } from '../../verification/collusion/newcomers.ts'
-import { isFull, nextChunk } from './next-chunk.ts'
-import { countRun, isNewcomer } from '../../verification/collusion/turn-facts.ts'
-import { isFreeWithin, lineOf } from './work-left.ts'
+import { nextChunk } from './next-chunk.ts'
+import { canTakeLease, selectAward } from './placement.ts'
+import { lineOf } from './work-left.ts'
 
 /** A job that could lease chunks in this turn. */
 interface Lessor extends WaitingJob {
@@ -95,14 +82,14 @@ function drawnAwards({ job, open }: Lessor): readonly Award[] {
  */
 function leaseCheck(turn: Turn, { job, proven }: Lessor, award: Award): boolean {
   const worker = turn.state.workers.get(award.worker)
-  if (worker === undefined || isNewcomer(turn, job, worker) || !hasRoom(turn, job, award)) return false
+  if (worker === undefined || isNewcomer(turn, job, worker) || !canTakeLease(turn, job, award)) return false
   const chunk = nextChunk(turn, job, worker, proven, false)
   if (chunk !== undefined) lease(turn, job, chunk, award, worker)
   return chunk !== undefined
 }
 
 function lessorOf(turn: Turn, job: Job): Lessor | undefined {
-  const findOpen = (): Award[] => [...job.awards.values()].filter(award => hasRoom(turn, job, award))
+  const findOpen = (): Award[] => [...job.awards.values()].filter(award => canTakeLease(turn, job, award))
   let open = findOpen()
   if (open.length === 0 && findMoney(turn, job)) open = findOpen()
   if (open.length === 0) return undefined
@@ -124,26 +111,14 @@ function lessorOf(turn: Turn, job: Job): Lessor | undefined {
   }
 }
 
-/** Makes a value when it is first asked for: most turns need none that looks at all workers. */
-export function once<T extends object>(make: () => T): () => T {
-  let made: T | undefined
-  return () => (made ??= make())
-}
-
 /** Leases one chunk; false when no worker can have one. */
 function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Lessor): boolean {
-  const cost = (award: Award): number => {
-    const known =
-      costs.get(award.worker) ?? total(costTerms(turn, job, turn.state.workers.get(award.worker), award, value))
-    costs.set(award.worker, known)
-    return known
-  }
   while (open.length > 0) {
-    const place = bestOfThree(open, cost, turn.state.chance)
+    const place = selectAward(turn, job, open, value, costs)
     const award = open[place] as Award
     const worker = turn.state.workers.get(award.worker)
     const chunk =
-      worker === undefined || !hasRoom(turn, job, award)
+      worker === undefined || !canTakeLease(turn, job, award)
         ? undefined
         : nextChunk(
             turn,
@@ -165,80 +140,6 @@ function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Les
   return false
 }
 
-function hasRoom(turn: Turn, job: Job, award: Award): boolean {
-  const worker = turn.state.workers.get(award.worker)
-  return worker !== undefined && leasesLeft(turn, job, award, worker) > 0 && canAfford(turn, job, award)
-}
-
-/** True for a worker that makes its numeric class decisive by itself. */
-function decidesItsClass({ state, now }: Turn, job: Job, worker: string): boolean {
-  const isProvenEnough = isAdaptive(job) && !comparesByClass(job)
-  return isProvenEnough ? isProven(state, job, worker, now) : decidesAlone(state, job, worker, now)
-}
-
-/**
- * Leases of this job that the worker may still take: prefetch depth times slots, less what it has of the job. It gets
- * none while it has other work that keeps it busy for longer than a lease needs to get there.
- */
-export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerView): number {
-  const { inFlight } = worker
-  // a chunk that was begun may need the results of others, and takes no further place
-  if (isFull(job) && job.wanting.size === 0) return 0
-  if (noLeaseLeft(turn.state, job, worker, turn.now) !== undefined) return 0
-  if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
-  if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
-  const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)
-  const left = job.record.chunkCount - job.record.verified - job.record.failed
-  const together = worksForFree(turn.state, job, worker.peer) ? RESULTS_TOGETHER_MS : 0
-  const depth = prefetchDepth({
-    roundTripMs: Math.max(worker.overheadMs, worker.roundTripMs, together),
-    chunkMs: (job.durations.count > 0 ? job.durations.value : workMs(job)) * paceOf(turn.state, job, worker),
-    chunksLeft: left * plannedReplicas(job),
-    workers: job.awards.slots
-  })
-  const ahead = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots
-  const most = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)
-  return most <= 0 || isFreeSoon(turn, job, worker) ? most : 0
-}
-
-/**
- * Leases whose inputs fit the disk that a worker offers; a coordinator of others gets half of that. The worker would
- * decline more, lose its award each time, and then have to pause.
- */
-function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
-  const room = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
-  return Math.max(1, Math.floor(room / Math.max(1, nextInputBytes(job))))
-}
-
-/** Own machines collect the results of short chunks for about so long, and need as many chunks to go on with. */
-const RESULTS_TOGETHER_MS = 50
-
-/** Chunks wait at a worker for about so long at most. There they would be in the way of a job that comes later. */
-const MOST_AHEAD_MS = 500
-
-function isFreeSoon({ state, now }: Turn, job: Job, worker: WorkerView): boolean {
-  const onTheWayMs = 1.5 * Math.max(worker.overheadMs, worker.roundTripMs, transferMs(job, worker))
-  return isFreeWithin(state, worker, MOST_AHEAD_MS + onTheWayMs, now)
-}
-
-/** Leases a worker may have ahead by its reputation: a newcomer shows one result before it gets two. */
-function leasesByReputation(turn: Turn, job: Job, worker: string): number {
-  if (!isAdaptive(job) || isProven(turn.state, job, worker, turn.now)) return Infinity
-  return 1 + passesFor(turn.state, job, worker, turn.now)
-}
-
-/** The first worker of a chunk decides how many it needs: a proven one runs it alone. */
-function expectReplicas(job: Job, chunk: Chunk, isStranger: boolean): void {
-  if (
-    !isAdaptive(job) ||
-    chunk.disputed ||
-    chunk.audit !== undefined ||
-    chunk.attempts.some(attempt => attemptIsOpen(attempt.state))
-  )
-    return
-  chunk.quorum = isStranger ? 2 : 1
-}
-
 export function lease(
   turn: Turn,
   job: Job,
@@ -247,32 +148,28 @@ export function lease(
   worker: WorkerView,
   how: Pick<Attempt, 'isExtra'> = {}
 ): void {
-  const isStranger = isNewcomer(turn, job, worker)
-  if (isStranger) countBegun(turn, job, chunk, worker)
-  expectReplicas(job, chunk, isStranger)
-  if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
-  if (comparesByClass(job) || revealedAttempts(chunk).length > 0) noteLeftOut(turn.state, job, chunk)
-  job.secondWorkers.delete(chunk.index)
-  countRun(turn, job, worker)
+  const verification = verificationPolicy(turn.state, job, worker.peer, turn.now)
+  const billing = billingPolicy(turn.state, job, worker.peer)
+  // with nothing to compare or pay, the worker may skip the commitment and reuse a warm process
+  const isFastPath = verification === 'trusted' && !billing.usesEscrow
+  prepareVerification(turn, job, chunk, worker, verification)
   spendLease(turn, job, worker)
   chunk.epoch++
   const id = { jobId: job.record.id, chunk: chunk.index, epoch: chunk.epoch }
-  const trusted = decidesAlone(turn.state, job, worker.peer, turn.now)
-  const own = worksForFree(turn.state, job, worker.peer)
   const agreed = agreementFor(turn, job, award)
   const attempt: Attempt = {
     epoch: chunk.epoch,
     worker: worker.peer,
     ...(worker.network === undefined ? {} : { network: worker.network }),
-    trusted,
+    trusted: verification === 'trusted',
     ...(comparesByClass(job) ? { numericClass: workerClass(job, worker) } : {}),
     ...agreed,
-    ...(own ? { own } : {}),
-    ...(own && trusted && needsNoOther(job, chunk) ? { showsAtOnce: true } : {}),
+    ...billing.attemptFields,
+    ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
-    ...(isStranger ? { ofNewcomer: true } : {}),
+    ...(verification === 'probation' ? { ofNewcomer: true } : {}),
     ...how,
-    holdId: own ? '' : holdIdOf(id),
+    holdId: billing.holdId(id),
     leasedAt: turn.now,
     ahead: worker.inFlight.size / slotsOf(worker),
     // a guess says nothing of the worker
@@ -282,22 +179,7 @@ export function lease(
     state: 'LEASED',
     expiresAt: turn.now + turn.state.config.leaseTtlMs
   }
-  if (!own) {
-    takeFunds(turn, job, attempt.price)
-    turn.book({
-      key: `lease:${attemptKey(id)}`,
-      transfers: [
-        {
-          kind: 'hold',
-          holdId: attempt.holdId,
-          debit: escrowAccount(job.record.id),
-          credit: peerAccount(worker.peer),
-          amount: attempt.price,
-          ref: { job: id.jobId, chunk: id.chunk, epoch: id.epoch }
-        }
-      ]
-    })
-  }
+  holdPayment(turn, job, id, attempt)
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
   job.active.add(chunk.index)
@@ -315,20 +197,10 @@ export function lease(
       ...agreed,
       chunkSeed: chunkSeed(job.record.seed, chunk.index),
       lotHash: lotHash(lotOf(job.record.seed, id)),
-      ...(own && trusted && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
+      ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})
     }
   })
-}
-
-/** True for a chunk whose only result will be that of the next, trusted worker. */
-function needsNoOther(job: Job, chunk: Chunk): boolean {
-  return (
-    comparesBytes(job) &&
-    !chunk.disputed &&
-    chunk.audit === undefined &&
-    !chunk.attempts.some(attempt => attemptIsOpen(attempt.state))
-  )
 }
 
 /** 32 bytes, the same for every run of a chunk. */

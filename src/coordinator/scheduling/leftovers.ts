@@ -1,7 +1,7 @@
 import { attemptsIn } from '../attempt.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { isNamed } from './trust.ts'
+import { isNamed } from '../../verification/trust.ts'
 
 // An attempt that came to nothing stays in memory until its chunk is decided, with kilobytes of its worker's text.
 // To fail costs a stranger nothing, and the coordinator runs such chunks one at a time, if at all.

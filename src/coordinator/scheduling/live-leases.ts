@@ -16,9 +16,10 @@ import { recallUndecided } from '../../verification/pipeline/strikes.ts'
 import { noteUnable } from '../../verification/collusion/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, findAttempt, noteNodeFailure } from './attempts.ts'
-import { DISMISSAL, noteExpiry, noteReturn } from './eligibility.ts'
 import { explain } from './explanations.ts'
-import { isNamed } from './trust.ts'
+import { isNamed } from '../../verification/trust.ts'
+import { DISMISSAL } from './filters.ts'
+import { noteExpiry, noteReturn } from './lease-backoff.ts'
 
 /** A worker that is silent for so long loses its chunks, see `endsAt`. */
 export const LEASE_TTL_MS = 10_000

@@ -1,9 +1,10 @@
 import { awaitsIngest } from '../../model/pending-hash.ts'
+import { isNewcomer } from '../../verification/policy.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isTurnOf, mayCheck, provenAwards, wantsProven } from '../../verification/collusion/checkers.ts'
-import { chunkNumericClass } from './comparability.ts'
+import { chunkNumericClass } from '../../verification/comparability.ts'
 import { mayShowItsTime, needsCreditForChecks } from '../../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
 import { hasLeftTooMany } from './leftovers.ts'
@@ -13,17 +14,13 @@ import {
   strangersHaveTheirShare,
   wouldBegin
 } from '../../verification/collusion/newcomers.ts'
-import { factsOf, hasRunsLeft, isNewcomer } from '../../verification/collusion/turn-facts.ts'
+import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
+import { isFull } from './work-left.ts'
 
 /** Begun chunks looked at for one worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
 /** When so many chunks wait for another worker, no fresh one is leased. */
 const MAX_WAITING = 256
-
-/** True when as many chunks are under way as the submitter wants at a time. */
-export function isFull({ record, active }: Job): boolean {
-  return active.size >= (record.spec.config.parallel ?? Infinity)
-}
 
 /**
  * The chunk that a worker gets next: one that others have begun, or else a fresh one.

@@ -1,12 +1,11 @@
 import { byTurn, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
+import { plannedReplicas } from '../../verification/policy.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
-import { pendingChunks } from './auction.ts'
 import { paceOf, workMs } from './estimates.ts'
-import { plannedReplicas } from './trust.ts'
 
 /** Earlier jobs of an app that say how long its chunks take: the last ones. */
 const MOST_EARLIER = 3
@@ -80,4 +79,18 @@ export function lineOf(state: CoordinatorState, now: number): readonly Claim[] {
       leftMs: machineMsLeft(job)
     }))
     .sort(byTurn)
+}
+
+export function pendingChunks(job: Job): number {
+  return job.wanting.size + job.chunks.length - job.freshFrom
+}
+
+/** Leases that the waiting chunks will need, as far as it is known. */
+export function executionsWanted(job: Job): number {
+  return job.wanting.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
+}
+
+/** True when as many chunks are under way as the submitter wants at a time. */
+export function isFull({ record, active }: Job): boolean {
+  return active.size >= (record.spec.config.parallel ?? Infinity)
 }

@@ -16,7 +16,7 @@ import {
 } from '../../protocol/commands.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
-import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/allowance.ts'
+import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/restrictions.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { CommandHost } from './command-queue.ts'
 import { FileCache } from './file-cache.ts'

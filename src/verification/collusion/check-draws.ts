@@ -5,8 +5,9 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { heldBack, workersThere } from './credit.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
+import { COALITION, drawByHost } from './hosts.ts'
 import { noteLeftOut } from './left-out.ts'
-import { COALITION, drawByHost, isNamed } from '../../coordinator/scheduling/trust.ts'
+import { isNamed } from '../trust.ts'
 
 // A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
 // job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.

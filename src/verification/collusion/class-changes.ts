@@ -10,21 +10,17 @@ import {
 } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job, type Lack } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { once } from '../../util/once.ts'
 import { auditWholeBatch } from '../pipeline/audits.ts'
 import { filesDueMs } from '../pipeline/awaited-files.ts'
 import { doubtWorker } from '../pipeline/strikes.ts'
 import { endAttempt, requeue, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
-import {
-  chunkNumericClass,
-  comparesByClass,
-  withoutOpen,
-  workerClass
-} from '../../coordinator/scheduling/comparability.ts'
+import { chunkNumericClass, comparesByClass, withoutOpen, workerClass } from '../comparability.ts'
+import { fixedReplicas } from '../policy.ts'
 import { hostsThere, workersThere } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from '../../coordinator/scheduling/eligibility.ts'
-import { once } from '../../coordinator/scheduling/leases.ts'
-import { COALITION, fixedReplicas } from '../../coordinator/scheduling/trust.ts'
+import { COALITION } from './hosts.ts'
 
 // A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.
 // So a chunk that a class does not decide begins again in another, and its job avoids that class for a while.

@@ -1,6 +1,8 @@
 import { peerAccount } from '../../billing/ledger/accounts.ts'
 import { BASE_CREDIT, creditLimit } from '../../billing/ledger/payment-channel.ts'
 import { chunkPrice } from '../../market/pricing.ts'
+import { canRunReference } from '../local-checks.ts'
+import { isAdaptive } from '../policy.ts'
 import { BAD_SHARE, MOST_REPLICAS } from '../rules/worker-reputation.ts'
 import { attemptsIn, hostOf, openAttempts, undelivered } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
@@ -8,14 +10,8 @@ import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { awardedWorkers, mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
-import {
-  canRunReference,
-  COALITION,
-  independentAmong,
-  isAdaptive,
-  isProven,
-  isTrusted
-} from '../../coordinator/scheduling/trust.ts'
+import { isProven, isTrusted } from '../trust.ts'
+import { COALITION, independentAmong } from './hosts.ts'
 
 // A worker does only so much without pay, and is paid only for results that were checked. With long chunks all could
 // use up their credit before any result is checked. The job would stop, or be left to those who cheat together.

@@ -2,22 +2,13 @@ import { hostOf, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import {
-  byNumericClass,
-  chunkNumericClass,
-  comparesByClass,
-  workerClass
-} from '../../coordinator/scheduling/comparability.ts'
+import { byNumericClass, chunkNumericClass, comparesByClass, workerClass } from '../comparability.ts'
+import { canRunReference } from '../local-checks.ts'
+import { decidesAlone, fixedReplicas } from '../policy.ts'
+import { reachableCredibilityIn } from '../reachable-credibility.ts'
 import { hostsThere, waitingVoters, workersThere } from './credit.ts'
 import { awardedWorkers } from '../../coordinator/scheduling/eligibility.ts'
-import {
-  canRunReference,
-  COALITION,
-  decidesAlone,
-  fixedReplicas,
-  independentAmong,
-  reachableCredibilityIn
-} from '../../coordinator/scheduling/trust.ts'
+import { COALITION, independentAmong } from './hosts.ts'
 
 /**
  * Numeric classes in which the workers with an award could decide a chunk if they all agreed. A lease in any other

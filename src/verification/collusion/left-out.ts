@@ -3,9 +3,11 @@ import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { countedValue, hostOf, mostAgreeing, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
+import { isAdaptive } from '../policy.ts'
 import { hasPayToCome, workersThere } from './credit.ts'
 import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
-import { COALITION, independentAmong, isAdaptive, reputationOf } from '../../coordinator/scheduling/trust.ts'
+import { reputationOf } from '../trust.ts'
+import { COALITION, independentAmong } from './hosts.ts'
 
 // Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
 // others, although they are few among the hosts that could run it.

@@ -2,9 +2,11 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { isAdaptive } from '../policy.ts'
 import { workersThere } from './credit.ts'
+import { COALITION, independentAmong } from './hosts.ts'
 import { leftOut } from './left-out.ts'
-import { COALITION, independentAmong, isAdaptive, isNamed } from '../../coordinator/scheduling/trust.ts'
+import { isNamed } from '../trust.ts'
 
 // After a break of the coordinator those who cheat together are back first, and while it is slow they alone may keep
 // their awards. A second of checking each other is enough to make up all results of a job. So while half of the hosts

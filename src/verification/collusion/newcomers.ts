@@ -1,14 +1,15 @@
+import { isNewcomer } from '../policy.ts'
 import { STRANGER_SHARE } from '../rules/worker-reputation.ts'
 import { hostOf, revealedAttempts } from '../../coordinator/attempt.ts'
 import { canAfford } from '../../billing/coordinator/agreements.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { comparesByClass, workerClass } from '../../coordinator/scheduling/comparability.ts'
+import { comparesByClass, workerClass } from '../comparability.ts'
 import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
-import { independentAmong } from '../../coordinator/scheduling/trust.ts'
-import { factsOf, isNewcomer, newcomerOf } from './turn-facts.ts'
+import { independentAmong } from './hosts.ts'
+import { factsOf, newcomerOf } from './turn-facts.ts'
 
 /**
  * False for a chunk that a newcomer would begin beyond its limits. A key that is used once loses nothing when it is

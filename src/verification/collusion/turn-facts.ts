@@ -2,6 +2,7 @@ import { type Attempt, hostOf, openAttempts } from '../../coordinator/attempt.ts
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { isNewcomer } from '../policy.ts'
 import {
   fairDrawsOf,
   handedAroundOf,
@@ -13,8 +14,9 @@ import {
   workersThere
 } from './credit.ts'
 import { awardedWorkers, participants } from '../../coordinator/scheduling/eligibility.ts'
+import { COALITION, independentAmong } from './hosts.ts'
 import { usualCheckMs } from './left-out.ts'
-import { COALITION, independentAmong, isAdaptive, isProven, passesFor } from '../../coordinator/scheduling/trust.ts'
+import { passesFor } from '../trust.ts'
 import { isFreeWithin } from '../../coordinator/scheduling/work-left.ts'
 
 /** What a turn finds out once of a job. */
@@ -82,10 +84,6 @@ export function hasRunsLeft(turn: Turn, job: Job, worker: WorkerView): boolean {
 export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
   const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
   left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
-}
-
-export function isNewcomer({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
-  return isAdaptive(job) && !isProven(state, job, peer, now)
 }
 
 export function newcomerOf(chunk: Chunk): Attempt | undefined {

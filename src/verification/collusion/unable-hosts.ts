@@ -1,11 +1,12 @@
 import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../../coordinator/attempt.ts'
+import { isAdaptive } from '../policy.ts'
 import { thereOrPaused } from './check-draws.ts'
-import { isComparable, withoutOpen, workerClass } from '../../coordinator/scheduling/comparability.ts'
+import { isComparable, withoutOpen, workerClass } from '../comparability.ts'
 import { workersThere } from './credit.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
+import { COALITION } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import { COALITION, isAdaptive } from '../../coordinator/scheduling/trust.ts'
 import type { Chunk, Found, Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
@@ -31,7 +32,7 @@ export function noteUnable({ job, chunk, attempt }: Found): void {
 export function noteMissed({ job, chunk, attempt }: Found, { code }: Reason): void {
   const { missed = [] } = chunk
   const [host, wasCheck] = [hostOf(attempt), attempt.isCheck === true]
-  // those that wait for their pay are waited for, see scheduling/credit.ts
+  // those that wait for their pay are waited for, see credit.ts
   const waitsForPay = attempt.state === 'DECLINED' && code === 'CREDIT_LIMIT'
   // a failure keeps a host out of later lots too; one of the app at a trusted machine counts apart
   const counts = attempt.state === 'FAILED' ? !attempt.trusted || attempt.retryAtMs !== undefined : wasCheck

@@ -1,5 +1,7 @@
 import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
+import { UNVERIFIABLE } from '../admission.ts'
+import { isAdaptive } from '../policy.ts'
 import { hostName, wasCaughtIn, withPass, withSuccess } from '../rules/worker-reputation.ts'
 import {
   agreedFiles,
@@ -21,10 +23,9 @@ import {
   setChunkState,
   tellAccepted
 } from '../../coordinator/scheduling/attempts.ts'
-import { comparesBytes } from '../../coordinator/scheduling/comparability.ts'
-import { UNVERIFIABLE } from '../../coordinator/scheduling/eligibility.ts'
+import { comparesBytes } from '../comparability.ts'
 import { earnLeases, LEASES_FOR_RESULT } from '../../coordinator/scheduling/leases-in-vain.ts'
-import { accuserIn, isAdaptive, reputationOf } from '../../coordinator/scheduling/trust.ts'
+import { accuserIn, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
 import { RESULTS } from '../../coordinator/tables.ts'

@@ -1,6 +1,9 @@
+import { isFull, pendingChunks } from '../../coordinator/scheduling/work-left.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { fromHex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
+import { canRunReference } from '../local-checks.ts'
+import { isAdaptive } from '../policy.ts'
 import {
   BATCH_MS,
   BATCH_SIZE,
@@ -23,16 +26,8 @@ import {
   revealedAttempts
 } from '../../coordinator/attempt.ts'
 import { requeue } from '../../coordinator/scheduling/attempts.ts'
-import { pendingChunks } from '../../coordinator/scheduling/auction.ts'
-import { chunkNumericClass, comparesBytes, isVerifiable } from '../../coordinator/scheduling/comparability.ts'
-import { isFull } from '../../coordinator/scheduling/next-chunk.ts'
-import {
-  canRunReference,
-  isAdaptive,
-  isProven,
-  passesFor,
-  reputationLevelOf
-} from '../../coordinator/scheduling/trust.ts'
+import { chunkNumericClass, comparesBytes, isVerifiable } from '../comparability.ts'
+import { isProven, passesFor, reputationLevelOf } from '../trust.ts'
 import { type Batch, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'

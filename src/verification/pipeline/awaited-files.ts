@@ -9,12 +9,13 @@ import {
   undelivered
 } from '../../coordinator/attempt.ts'
 import type { ResultsHeld, ResultsStored } from '../../coordinator/events.ts'
-import { chunkNumericClass } from '../../coordinator/scheduling/comparability.ts'
+import { chunkNumericClass } from '../comparability.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
-import { canRunReference, isAdaptive, plannedReplicas } from '../../coordinator/scheduling/trust.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { AwaitedFiles, CoordinatorState } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { canRunReference } from '../local-checks.ts'
+import { isAdaptive, plannedReplicas } from '../policy.ts'
 
 // A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
 // from what others wait for, and do not keep a job from its end.

@@ -1,6 +1,8 @@
 import { CHECKER_EXIT, resultCheckerOf } from '../../model/block.ts'
 import type { ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
+import { canRunReference, mayRunReference } from '../local-checks.ts'
+import { fixedReplicas, isAdaptive } from '../policy.ts'
 import {
   decideByMajority,
   decideByQuorum,
@@ -19,21 +21,9 @@ import {
   type RevealedAttempt,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
-import {
-  chunkNumericClass,
-  comparesBytes,
-  isVerifiable,
-  provedNondeterministic
-} from '../../coordinator/scheduling/comparability.ts'
+import { chunkNumericClass, comparesBytes, isVerifiable, provedNondeterministic } from '../comparability.ts'
 import { attemptsWanted } from '../../coordinator/scheduling/eligibility.ts'
-import {
-  canRunReference,
-  fixedReplicas,
-  isAdaptive,
-  mayRunReference,
-  passesFor,
-  weighedVote
-} from '../../coordinator/scheduling/trust.ts'
+import { passesFor, weighedVote } from '../trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
 import {

@@ -16,9 +16,11 @@ import {
   retryLater,
   runHereInstead
 } from '../../coordinator/scheduling/attempts.ts'
-import { chunkNumericClass } from '../../coordinator/scheduling/comparability.ts'
+import { chunkNumericClass } from '../comparability.ts'
 import { canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
-import { canRunReference, isAdaptive, passesFor, plannedReplicas } from '../../coordinator/scheduling/trust.ts'
+import { canRunReference } from '../local-checks.ts'
+import { isAdaptive, plannedReplicas } from '../policy.ts'
+import { passesFor } from '../trust.ts'
 import { explain } from '../../coordinator/scheduling/explanations.ts'
 import { type Chunk, chunksAt, type Found, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'

@@ -1,9 +1,9 @@
 import { openAttempts } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import { endAttempt, firstQuorum, requeue } from '../../coordinator/scheduling/attempts.ts'
-import { UNVERIFIABLE } from '../../coordinator/scheduling/eligibility.ts'
-import { decidesAlone } from '../../coordinator/scheduling/trust.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { UNVERIFIABLE } from '../admission.ts'
+import { decidesAlone } from '../policy.ts'
 
 /** Two reference runs of `chunk` differed. The job continues like one whose app declares `determinism: none`. */
 export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {

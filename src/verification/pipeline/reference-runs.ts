@@ -1,28 +1,18 @@
 import { awaitsIngest } from '../../model/pending-hash.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
+import { COALITION } from '../collusion/hosts.ts'
+import { canRunReference, mayRunReference, runsHere } from '../local-checks.ts'
+import { isAdaptive, plannedReplicas } from '../policy.ts'
 import { signAttestation } from '../rules/commitment.ts'
 import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../coordinator/attempt.ts'
 import type { ReferenceOutcome } from '../../coordinator/events.ts'
 import { endAttempt, findAttempt, requeue } from '../../coordinator/scheduling/attempts.ts'
-import {
-  comparesByClass,
-  isComparable,
-  coordinatorClass,
-  provedNondeterministic
-} from '../../coordinator/scheduling/comparability.ts'
+import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../comparability.ts'
 import { hostsThere, outOfCredit } from '../collusion/credit.ts'
 import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { mayCheck } from '../collusion/checkers.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
-import {
-  canRunReference,
-  COALITION,
-  isAdaptive,
-  mayRunReference,
-  plannedReplicas,
-  runsHere
-} from '../../coordinator/scheduling/trust.ts'
 import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { reviewChunk } from './apply.ts'

@@ -1,8 +1,8 @@
 import { type Attempt, countedValue, type RevealedAttempt, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
-import { isVerifiable } from '../../coordinator/scheduling/comparability.ts'
-import { canRunReference } from '../../coordinator/scheduling/trust.ts'
+import { isVerifiable } from '../comparability.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
+import { canRunReference } from '../local-checks.ts'
 import { checksEachResult, hasResultChecker, verdictAbout } from './checker-verdicts.ts'
 
 // A reference run that contradicts a worker is repeated before the worker is blamed. Only these two runs decide whether

@@ -3,6 +3,9 @@ import { withoutWorker } from '../../market/auction.ts'
 import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive, jobFinal } from '../../model/states.ts'
 import { countsOf } from '../../util/counts.ts'
+import { UNVERIFIABLE } from '../admission.ts'
+import { canRunReference } from '../local-checks.ts'
+import { isAdaptive } from '../policy.ts'
 import { type Evidence, evidenceOf } from '../rules/evidence.ts'
 import {
   hostName,
@@ -24,20 +27,13 @@ import {
   revealedAttempts
 } from '../../coordinator/attempt.ts'
 import { endAttempt, endUnneeded, exclude, failChunk, requeue } from '../../coordinator/scheduling/attempts.ts'
-import { comparesBytes } from '../../coordinator/scheduling/comparability.ts'
+import { comparesBytes } from '../comparability.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
-import {
-  accuserIn,
-  canRunReference,
-  isAdaptive,
-  isProven,
-  isTrusted,
-  reputationOf
-} from '../../coordinator/scheduling/trust.ts'
+import { accuserIn, isProven, isTrusted, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type Found, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, Incident } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { attemptsWanted, awardedWorkers, canBeTaken, UNVERIFIABLE } from '../../coordinator/scheduling/eligibility.ts'
+import { attemptsWanted, awardedWorkers, canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
 import { noLeaseLeft, payForRefused } from '../../coordinator/scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'

@@ -1,7 +1,7 @@
 import { channelOf, ledgerIsBehind, postedTo, promised } from '../../../src/billing/coordinator/receipts.ts'
+import { recordOf } from '../../../src/billing/worker/accounts.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { peerAccount } from '../../../src/billing/ledger/accounts.ts'
-import { recordOf } from '../../../src/worker/coordinator-records.ts'
 import type { WorkerState } from '../../../src/worker/state.ts'
 import { must } from './violation.ts'
 import type { World } from './world.ts'

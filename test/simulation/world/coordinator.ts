@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../../src/coordinator/coordinator.ts'
-import type { CoordinatorEffect, CoordinatorEvent, ResultToCheck } from '../../../src/coordinator/events.ts'
+import type { CoordinatorEffect, ResultToCheck } from '../../../src/coordinator/effects.ts'
+import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { LedgerKeeper } from '../../../src/coordinator/io/ledger-keeper.ts'
 import { loadCoordinator, openingTransfer } from '../../../src/coordinator/restore.ts'
 import { findAttempt } from '../../../src/coordinator/scheduling/attempts.ts'

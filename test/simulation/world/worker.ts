@@ -4,8 +4,8 @@ import { attemptKey } from '../../../src/model/task.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { ContentLocks } from '../../../src/storage/content-locks.ts'
 import type { LeasedTask } from '../../../src/worker/attempts.ts'
+import { loadWorker } from '../../../src/worker/restore.ts'
 import {
-  loadWorker,
   type TaskResult,
   type WorkerConfig,
   type WorkerEffect,

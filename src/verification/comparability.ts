@@ -1,8 +1,8 @@
-import { classFor } from '../../model/machine.ts'
-import { attemptIsOpen } from '../../model/states.ts'
-import { openAttempts } from '../attempt.ts'
-import type { Chunk, Job } from '../job-state.ts'
-import type { CoordinatorState, WorkerView } from '../state.ts'
+import { classFor } from '../model/machine.ts'
+import { attemptIsOpen } from '../model/states.ts'
+import { openAttempts } from '../coordinator/attempt.ts'
+import type { Chunk, Job } from '../coordinator/job-state.ts'
+import type { CoordinatorState, WorkerView } from '../coordinator/state.ts'
 
 // Results of some apps are the same bit by bit only on machines of one numeric class.
 

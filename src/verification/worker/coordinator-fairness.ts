@@ -1,20 +1,21 @@
-import type { Reason } from '../model/reasons.ts'
-import type { Draw, HeartbeatAck, RevealRequest } from '../protocol/control.ts'
-import { fromHex, hex } from '../util/hex.ts'
-import { type BatchMember, drawProblem } from '../verification/rules/audit-draw.ts'
-import { type Deeds, unfairness, withDeed } from '../verification/rules/coordinator-reputation.ts'
-import { LEAST_AUDIT_RATE, MOST_AUDIT_RATE } from '../verification/rules/worker-reputation.ts'
-import type { FinishedAttempt, WorkerAttempt } from './attempts.ts'
-import { recordOf, saveRecord } from './coordinator-records.ts'
-import { isOwn } from '../billing/worker/credit.ts'
-import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
+import { recordOf } from '../../billing/worker/accounts.ts'
+import type { Reason } from '../../model/reasons.ts'
+import type { Draw, HeartbeatAck, RevealRequest } from '../../protocol/control.ts'
+import { fromHex, hex } from '../../util/hex.ts'
+import { coordinatorPolicy } from '../../worker/coordinator-policy.ts'
+import { drawProblem } from '../rules/audit-draw.ts'
+import { type Deeds, unfairness, withDeed } from '../rules/coordinator-reputation.ts'
+import { LEAST_AUDIT_RATE, MOST_AUDIT_RATE } from '../rules/worker-reputation.ts'
+import type { FinishedAttempt, WorkerAttempt } from '../../worker/attempts.ts'
+import { saveRecord } from '../../billing/worker/coordinator-records.ts'
+import type { CoordinatorView, WorkerState, WorkerTurn } from '../../worker/state.ts'
 
 /**
  * Why this worker takes no new work from a coordinator. It still finishes and reveals what it began. Its owner's may
  * treat it in any way.
  */
 export function unfairTo(state: WorkerState, coordinator: string, now: number): Reason | undefined {
-  if (isOwn(state, coordinator)) return undefined
+  if (!coordinatorPolicy(state, coordinator).enforcesFairness) return undefined
   return unfairness(recordOf(state, coordinator).reputation, now)
 }
 
@@ -107,12 +108,6 @@ function wasRenewed({ state, now }: WorkerTurn, { coordinator, leasedAtMs }: Fin
 export function noteRenewal(turn: WorkerTurn, view: CoordinatorView, { sentAtMs, ttlMs }: HeartbeatAck): void {
   if (sentAtMs > turn.now || sentAtMs < (view.answeredHeartbeat?.sentAtMs ?? 0)) return
   view.answeredHeartbeat = { sentAtMs, ttlMs }
-}
-
-/** A batch that was revealed. Its coordinator still has to show which of its results it audited. */
-export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'member'> {
-  readonly members: readonly BatchMember[]
-  readonly since: number
 }
 
 /** Results that all batches of which a draw is due may have together: one result can be in any number of them. */

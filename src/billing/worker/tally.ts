@@ -1,8 +1,14 @@
-import { payFor } from '../market/pricing.ts'
-import { countResult, isFinished, type KeptResults, noResultsOf, type WorkerAttempt } from './attempts.ts'
-import { chargedFor, recordOf } from './coordinator-records.ts'
-import { isNew } from '../billing/worker/credit.ts'
-import type { WorkerState } from './state.ts'
+import type { FairQueue } from '../../market/fair-share.ts'
+import { payFor } from '../../market/pricing.ts'
+import {
+  type Attempts,
+  countResult,
+  isFinished,
+  type KeptResults,
+  noResultsOf,
+  type WorkerAttempt
+} from '../../worker/attempts.ts'
+import { chargedFor, isNew, recordOf, type WorkerAccounts } from './accounts.ts'
 
 /** What a coordinator has here, as far as it is charged alike and for the same user. Leases count as extra runs too. */
 interface Part extends KeptResults {
@@ -18,6 +24,11 @@ interface Part extends KeptResults {
   inputBytes: number
   /** expected pay, units */
   promised: bigint
+}
+
+interface TallySource extends WorkerAccounts {
+  readonly attempts: Attempts
+  readonly queue: FairQueue
 }
 
 export interface Outstanding {
@@ -37,10 +48,10 @@ export interface Outstanding {
  */
 export class Tally {
   readonly parts: Part[] = []
-  readonly #state: WorkerState
+  readonly #state: TallySource
   readonly #byCoordinator = new Map<string, Map<string, Part>>()
 
-  constructor(state: WorkerState) {
+  constructor(state: TallySource) {
     this.#state = state
     for (const kept of state.attempts.kept.values()) Object.assign(this.#partOf(kept), kept)
     for (const attempt of state.attempts.unfinished.values()) this.count(attempt, 1)

@@ -1,37 +1,11 @@
-import { withBigints } from '../kernel/collection.ts'
-import { stored } from '../kernel/stored.ts'
-import type { Incarnation } from '../billing/ledger/incarnation.ts'
-import { BASE_CREDIT, coversOf, newPayeeChannel, type PayeeChannel } from '../billing/ledger/payment-channel.ts'
-import { type EquivocationProof, openReceipt } from '../billing/ledger/payment-receipt.ts'
-import type { Signer, Store } from '../model/services.ts'
-import type { Work } from '../verification/rules/commitment.ts'
-import { type CoordinatorReputation, newCoordinatorReputation } from '../verification/rules/coordinator-reputation.ts'
-import type { Earnings } from '../billing/worker/credit.ts'
-import type { WorkerState, WorkerTurn } from './state.ts'
-
-/** What a worker remembers of a coordinator, connected or not. */
-export interface CoordinatorRecord extends StoredRecord {
-  readonly channel: PayeeChannel
-  /** the worker takes only receipts from it until then; not kept over a restart */
-  readonly rejectedUntilMs: number
-}
-
-interface StoredRecord {
-  /** the start of the coordinator that this worker last agreed with */
-  readonly agreedStart?: Incarnation
-  /** price of results that it saw and then recalled, or never decided or paid, units */
-  readonly unpaidLoss: bigint
-  /** when the last of that came about, milliseconds */
-  readonly lostAt?: number
-  /** the members in whose jobs most of that was lost since the last day without a loss; units as text */
-  readonly lostBy?: readonly (readonly [member: string, units: string])[]
-  /** for accepted results that it counts in sums, until a receipt has them; units */
-  readonly owedInSum: bigint
-  /** how it treated this worker */
-  readonly reputation: CoordinatorReputation
-  /** it signed receipts that contradict each other: the worker does nothing more for it */
-  readonly proof?: EquivocationProof
-}
+import { withBigints } from '../../kernel/collection.ts'
+import { stored } from '../../kernel/stored.ts'
+import { BASE_CREDIT, coversOf } from '../ledger/payment-channel.ts'
+import { openReceipt } from '../ledger/payment-receipt.ts'
+import type { Signer, Store } from '../../model/services.ts'
+import type { Work } from '../../verification/rules/commitment.ts'
+import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
+import { type CoordinatorRecord, type Earnings, newRecord, paidBy, recordOf, type StoredRecord } from './accounts.ts'
 
 const RECORDS = stored('coordinator').collection<StoredRecord>(withBigints('unpaidLoss', 'owedInSum'))
 /** what came of the work for each */
@@ -53,17 +27,6 @@ export type PaidWork = Work & {
   readonly price: string
 }
 
-export function recordOf(state: WorkerState, coordinator: string): CoordinatorRecord {
-  return state.records.get(coordinator) ?? newRecord(coordinator, state.self)
-}
-
-/** What the receipts of a coordinator are for, as far as it has accepted work for that, units. */
-export function paidBy(state: WorkerState, coordinator: string): bigint {
-  const { cumulative } = recordOf(state, coordinator).channel
-  const { amount = 0n } = state.earnings.get(coordinator) ?? {}
-  return cumulative < amount ? cumulative : amount
-}
-
 const HOUR_MS = 3_600_000
 
 /**
@@ -78,21 +41,6 @@ function hoursPaidBy(state: WorkerState, coordinator: string): number {
 /** True once a coordinator has paid for an hour of work. Such keys cannot be many, whatever credit the owner gives. */
 export function hasPaid(state: WorkerState, coordinator: string): boolean {
   return hoursPaidBy(state, coordinator) >= 1
-}
-
-/** Whom machine time is charged to: a coordinator, or for strangers the host that they are on. */
-export function chargedFor({ coordinators }: Pick<WorkerState, 'coordinators'>, coordinator: string): string {
-  return coordinators.get(coordinator)?.network ?? coordinator
-}
-
-function newRecord(coordinator: string, self: string): CoordinatorRecord {
-  return {
-    channel: newPayeeChannel(coordinator, self),
-    unpaidLoss: 0n,
-    owedInSum: 0n,
-    reputation: newCoordinatorReputation(),
-    rejectedUntilMs: 0
-  }
 }
 
 /** Changes the record of a coordinator. New receipts are stored, and those that the channel dropped are deleted. */

@@ -1,0 +1,55 @@
+import { billingPolicy } from '../../billing/coordinator/policy.ts'
+import { prefetchDepth } from '../../market/estimate.ts'
+import { leasesByReputation, plannedReplicas } from '../../verification/policy.ts'
+import { circuitOf } from '../../verification/rules/worker-reputation.ts'
+import { reputationOf } from '../../verification/trust.ts'
+import type { Award } from '../awards.ts'
+import type { Job } from '../job-state.ts'
+import type { WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { nextInputBytes, paceOf, transferMs, workMs } from './estimates.ts'
+import { isOnTrial } from './lease-backoff.ts'
+import { noLeaseLeft } from './leases-in-vain.ts'
+import { isFreeWithin, isFull } from './work-left.ts'
+
+/**
+ * Leases of this job that the worker may still take: prefetch depth times slots, less what it has of the job. It gets
+ * none while it has other work that keeps it busy for longer than a lease needs to get there.
+ */
+export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerView): number {
+  const { inFlight } = worker
+  // a chunk that was begun may need the results of others, and takes no further place
+  if (isFull(job) && job.wanting.size === 0) return 0
+  if (noLeaseLeft(turn.state, job, worker, turn.now) !== undefined) return 0
+  if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
+  if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
+  const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)
+  const left = job.record.chunkCount - job.record.verified - job.record.failed
+  const { resultBatchMs } = billingPolicy(turn.state, job, worker.peer)
+  const depth = prefetchDepth({
+    roundTripMs: Math.max(worker.overheadMs, worker.roundTripMs, resultBatchMs),
+    chunkMs: (job.durations.count > 0 ? job.durations.value : workMs(job)) * paceOf(turn.state, job, worker),
+    chunksLeft: left * plannedReplicas(job),
+    workers: job.awards.slots
+  })
+  const ahead = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots
+  const most = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)
+  return most <= 0 || isFreeSoon(turn, job, worker) ? most : 0
+}
+
+/**
+ * Leases whose inputs fit the disk that a worker offers; a coordinator of others gets half of that. The worker would
+ * decline more, lose its award each time, and then have to pause.
+ */
+function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
+  const room = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
+  return Math.max(1, Math.floor(room / Math.max(1, nextInputBytes(job))))
+}
+
+/** Chunks wait at a worker for about so long at most. There they would be in the way of a job that comes later. */
+const MOST_AHEAD_MS = 500
+
+function isFreeSoon({ state, now }: Turn, job: Job, worker: WorkerView): boolean {
+  const onTheWayMs = 1.5 * Math.max(worker.overheadMs, worker.roundTripMs, transferMs(job, worker))
+  return isFreeWithin(state, worker, MOST_AHEAD_MS + onTheWayMs, now)
+}

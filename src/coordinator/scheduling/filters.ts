@@ -1,0 +1,140 @@
+import { noRoomForChannel } from '../../billing/coordinator/channel-room.ts'
+import { behindReason } from '../../billing/coordinator/takeover.ts'
+import { MAX_COVERS } from '../../billing/ledger/payment-receipt.ts'
+import { mismatches } from '../../market/pricing.ts'
+import { reason, type Reason } from '../../model/reasons.ts'
+import { trustObstacle } from '../../verification/admission.ts'
+import { comparesByClass } from '../../verification/comparability.ts'
+import { circuitOf, circuitReopensAt, isBanned } from '../../verification/rules/worker-reputation.ts'
+import { accuserIn, reputationOf } from '../../verification/trust.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
+import { pausedBecause } from './lease-backoff.ts'
+import { noLeaseLeft } from './leases-in-vain.ts'
+
+/** A worker that is considered for a job. */
+export interface PlacementCandidate {
+  readonly state: CoordinatorState
+  readonly job: Job
+  readonly worker: WorkerView
+  readonly now: number
+}
+
+/** Returns the reasons to exclude a candidate, or none if it passes. placement.ts sets the order of the filters. */
+export type WorkerFilter = (candidate: PlacementCandidate) => readonly Reason[]
+
+const PASS: readonly Reason[] = []
+
+function rejectIf(why: Reason | undefined): readonly Reason[] {
+  return why === undefined ? PASS : [why]
+}
+
+export const DISMISSAL = reason(
+  'DISMISSED',
+  'the operator gives it no more work: "nightshift node dismiss PEER --remove" takes that back'
+)
+
+export const FULL = reason(
+  'COORDINATOR_FULL',
+  'the disk of the coordinator has no room for results: free some space there, and it goes on by itself'
+)
+
+/** Why this coordinator gives out no work at all; undefined when it does. */
+export function whyClosed(state: CoordinatorState): Reason | undefined {
+  return behindReason(state) ?? (state.isFull === true ? FULL : undefined)
+}
+
+export const coordinatorOpen: WorkerFilter = ({ state }) => rejectIf(whyClosed(state))
+
+export const notDismissed: WorkerFilter = ({ state, worker }) => (state.dismissed.has(worker.peer) ? [DISMISSAL] : PASS)
+
+export const workerAvailable: WorkerFilter = ({ state, job, worker, now }) => {
+  // who says that it waits for its pay counts among the hosts of the job, which one that it is not for must not
+  const ownWord = (why: Reason): Reason => trustObstacle(state, job, worker.peer, now) ?? why
+  if (worker.rejection !== undefined) return [ownWord(worker.rejection)]
+  if (worker.offer === undefined) return [reason('NO_ANSWER', 'has not sent an offer yet')]
+  // each payment writes down again all that is in no receipt yet
+  if ((state.channels.get(worker.peer)?.owed.length ?? 0) >= MAX_COVERS)
+    return [reason('NO_ANSWER', 'has not acknowledged its receipts')]
+  if (worker.offer.suspended !== undefined) return [ownWord(worker.offer.suspended)]
+  if (worker.offer.slotsTotal < 1) return [reason('BUSY', 'offers no slot')]
+  if (worker.draining) return [reason('DRAINING', 'takes no new work: it is shutting down')]
+  if (worker.offer.validUntil < now) return [reason('OFFER_EXPIRED', 'its offer was not renewed')]
+  return PASS
+}
+
+export const goodStanding: WorkerFilter = ({ state, job, worker, now }) => {
+  const reputation = reputationOf(state, worker.peer)
+  if (isBanned(reputation, now, accuserIn(state, job))) {
+    const wrong = Math.max(reputation.strikes.length, reputation.struckBy?.times ?? 0)
+    return [reason('BANNED', `banned here: ${wrong} wrong results`)]
+  }
+  if (circuitOf(reputation, now) === 'open') {
+    const seconds = Math.ceil((circuitReopensAt(reputation) - now) / 1000)
+    return [
+      reason(
+        'CIRCUIT_OPEN',
+        `its node failed on ${reputation.failedJobs.length} different jobs in a row: it is tried again in ${seconds} s`
+      )
+    ]
+  }
+  return PASS
+}
+
+export const hostAppAllowed: WorkerFilter = ({ state, job, worker }) => {
+  if (job.needs.platform === 'host' && !state.ownMachines.has(worker.peer))
+    return [
+      reason(
+        'NOT_OWN_MACHINE',
+        'the app calls programs of the machine itself, which only your own machines run: ' +
+          '"nightshift up" puts this one to work, "nightshift join CODE" another'
+      )
+    ]
+  return PASS
+}
+
+export const notBackingOff: WorkerFilter = ({ job, worker, now }) => rejectIf(pausedBecause(job, worker.peer, now))
+
+export const withinQuotas: WorkerFilter = ({ state, job, worker, now }) =>
+  rejectIf(noLeaseLeft(state, job, worker, now) ?? noRoomForChannel(state, worker, now))
+
+export const trustedEnough: WorkerFilter = ({ state, job, worker, now }) =>
+  rejectIf(trustObstacle(state, job, worker.peer, now))
+
+/** Lists every unmet requirement. Must follow `workerAvailable`, which rejects a worker without an offer. */
+export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => {
+  if (worker.offer === undefined) return PASS
+  const why = [...mismatches(job.needs, worker.offer), ...freeTimeObstacle(state, job, worker, now)]
+  if (comparesByClass(job) && worker.offer.numericClass === '') {
+    why.push(
+      reason(
+        'NUMERIC_CLASS_DIFFERS',
+        'results of the app compare only within one numeric class, and this machine does not say which is its own'
+      )
+    )
+  }
+  return why
+}
+
+/**
+ * A machine needs no more free time than so many chunks take. A stranger can sleep on one, and the app of a member make
+ * machines look slow: those that are left out for it get no chunk with which to put that right.
+ */
+const MOST_CHUNK_TIMES = 10
+
+/** A machine whose owner takes it back before nine of ten chunks would be done there. */
+function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
+  const until = worker.offer?.freeUntil
+  if (until === undefined) return []
+  const needed = Math.min(p90Ms(job) * paceOf(state, job, worker), MOST_CHUNK_TIMES * longestVouchedMs(state, job, now))
+  if (until - now >= needed) return []
+  const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`
+  return [
+    reason(
+      'FREE_TIME_TOO_SHORT',
+      `its machine is free for ${seconds(Math.max(0, until - now))} more, ` +
+        `nine of ten chunks take up to ${seconds(needed)} there`
+    )
+  ]
+}

@@ -1,0 +1,73 @@
+import type { Job } from '../coordinator/job-state.ts'
+import type { CoordinatorState } from '../coordinator/state.ts'
+import { secretsOf } from '../model/block.ts'
+import { reason, type Reason } from '../model/reasons.ts'
+import { provedNondeterministic } from './comparability.ts'
+import { canRunReference } from './local-checks.ts'
+import { hasResultChecker } from './pipeline/checker-verdicts.ts'
+import { decidesAlone } from './policy.ts'
+import { isProven, passesFor, reputationLevelOf } from './trust.ts'
+
+export const UNVERIFIABLE = reason(
+  'NOT_DETERMINISTIC',
+  'the app gave different results in two runs on the coordinator, so results of workers cannot be verified'
+)
+
+/** Why the job's level of trust leaves this worker out. */
+export function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
+  if (state.config.ownOnly === true && !state.ownMachines.has(worker))
+    return reason(
+      'NOT_TRUSTED',
+      "this coordinator works with its owner's machines only, and this one has not joined them, or was taken out: " +
+        '"nightshift join --new" prints a code to join with'
+    )
+  if (provedNondeterministic(job) && !decidesAlone(state, job, worker, now)) return UNVERIFIABLE
+  const isTrusted = reputationLevelOf(state, job, worker, now) === 'trusted'
+  if (job.record.spec.app.manifest.determinism === 'none' && !isTrusted) {
+    return reason(
+      'NOT_TRUSTED',
+      'results of the app differ each time (determinism "none"), so that strangers cannot be checked: ' +
+        'name workers with "coordinator --trust <peer>"'
+    )
+  }
+  if (!isTrusted && lacksResultChecker(state, job))
+    return reason(
+      'NOT_TRUSTED',
+      'the app checks results with a script of its own, and this coordinator lacks what the app asks for, such as a ' +
+        'GPU or the internet: name workers with "coordinator --trust <peer>"'
+    )
+  if (secretsOf(job.record.spec.app).length > 0 && !isTrusted)
+    return reason('NOT_TRUSTED', 'the app is given secrets, which only trusted workers may read')
+  switch (job.record.spec.config.trust) {
+    case 'local':
+      return reason('NOT_TRUSTED', 'the job runs on its coordinator alone (--trust local)')
+    case 'private':
+      return isTrusted
+        ? undefined
+        : reason(
+            'NOT_TRUSTED',
+            'the job goes to trusted workers only (--trust private): name them with "coordinator --trust <peer>"'
+          )
+    case 'verified':
+      return isProven(state, job, worker, now)
+        ? undefined
+        : reason(
+            'NOT_ESTABLISHED',
+            `the job goes to proven workers only (--trust verified): ${passesFor(state, job, worker, now)} ` +
+              `of ${job.policy.establishedAfter} results for this app were verified so far`
+          )
+    default:
+      return undefined
+  }
+}
+
+/**
+ * True where a wrong result would wait for good to be checked, and its worker would never be caught. Without the
+ * platform such a job is not accepted at all.
+ */
+function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
+  const { app, config } = job.record.spec
+  const isBelieved = app.manifest.determinism === 'fuzzy' && config.replicas === 1
+  if (!hasResultChecker(job) || isBelieved) return false
+  return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
+}

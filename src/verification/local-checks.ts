@@ -1,0 +1,78 @@
+import type { Job } from '../coordinator/job-state.ts'
+import type { CoordinatorState } from '../coordinator/state.ts'
+import { missingTools } from '../model/machine-tools.ts'
+import { isLendable, pickGpus } from '../model/machine.ts'
+import { parseAttempt } from '../model/task.ts'
+import { coordinatorClass, isVerifiable, provedNondeterministic } from './comparability.ts'
+import { fixedReplicas } from './policy.ts'
+
+/** What the coordinator does itself at a time: chunks that it runs, and result checkers. Each user has so many. */
+const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
+/** Users for whom it does so at the same time: a run may take a day, and jobs of others must not wait for it. */
+const USERS_AT_ONCE = 4
+
+/** Whether the coordinator may run one more chunk of this job now. */
+export function mayRunReference(state: CoordinatorState, job: Job): boolean {
+  return hasPlace(state, job, state.referenceRuns, REFERENCE_RUNS)
+}
+
+/** Whether one more result of this job may be checked now. */
+export function mayCheckResult(state: CoordinatorState, job: Job): boolean {
+  return hasPlace(state, job, state.resultChecks, RESULT_CHECKS)
+}
+
+function hasPlace({ jobs }: CoordinatorState, { record }: Job, busy: ReadonlySet<string>, most: number): boolean {
+  const isOwn = (key: string): boolean => jobs.get(parseAttempt(key).jobId)?.record.user === record.user
+  return busy.size < most * USERS_AT_ONCE && [...busy].filter(isOwn).length < most
+}
+
+/**
+ * True when this coordinator can run the job's app itself, and so decide any dispute.
+ * @param numericClass of the results in doubt, when there are any
+ */
+export function canRunReference(state: CoordinatorState, job: Job, numericClass?: string): boolean {
+  return (
+    state.config.platforms.includes(job.needs.platform) &&
+    (job.needs.platform !== 'host' || hasTools(state, job)) &&
+    (job.needs.platform !== 'docker' || hasContainers(state, job)) &&
+    hasGpus(state, job) &&
+    job.isTooLargeHere !== true &&
+    (numericClass === undefined || numericClass === coordinatorClass(state, job))
+  )
+}
+
+/** Without them each reference run would fail, and with it the chunk: one wrong result would end the job. */
+function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { needs }: Job): boolean {
+  const wanted = needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
+  if (wanted === 0) return true
+  const obstacle = needs.platform === 'docker' ? containers?.gpus?.obstacle : undefined
+  return obstacle === undefined && pickGpus(gpus.filter(isLendable), wanted) !== undefined
+}
+
+/** The same goes for the internet, and for a container runtime that the app names. */
+function hasContainers({ config: { containers } }: CoordinatorState, { needs: { network, runtime } }: Job): boolean {
+  const hasRuntime = runtime === '' || containers?.runtimes.includes(runtime) === true
+  return hasRuntime && (network === 'none' || containers?.egress === true)
+}
+
+/** Whether this machine has the programs that the job's app calls. */
+function hasTools({ tools }: CoordinatorState, { needs }: Job): boolean {
+  return tools !== undefined && missingTools(needs, tools, '') === undefined
+}
+
+/**
+ * True for jobs whose chunks this coordinator runs itself, beside trusted workers if there are any: strangers may not
+ * see them, or could not be checked.
+ */
+export function runsHere(state: CoordinatorState, job: Job): boolean {
+  const {
+    app,
+    config: { trust }
+  } = job.record.spec
+  if (trust === 'local') return true
+  if (isVerifiable(job) || !canRunReference(state, job)) return false
+  // replicas would never agree, even on trusted workers
+  if (provedNondeterministic(job) && (fixedReplicas(job) ?? 1) > 1) return true
+  // host apps and private jobs have trusted workers to run them
+  return app.manifest.platform !== 'host' && trust !== 'private'
+}

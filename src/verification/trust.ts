@@ -1,0 +1,90 @@
+import type { WeighedVote } from './rules/credibility.ts'
+import {
+  accuserOf,
+  badChance,
+  hostName,
+  isStruckFor,
+  mostPassesAt,
+  newWorkerReputation,
+  passesOf,
+  type ReputationLevel,
+  reputationLevel,
+  type WorkerReputation
+} from './rules/worker-reputation.ts'
+import { type Attempt, countedValue } from '../coordinator/attempt.ts'
+import type { Job } from '../coordinator/job-state.ts'
+import type { CoordinatorState } from '../coordinator/state.ts'
+
+export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
+  return state.reputations.get(worker) ?? newWorkerReputation(worker)
+}
+
+/**
+ * True for this coordinator itself, its owner's machines, and peers the owner named, while no strike counts against
+ * them.
+ * @param user whose jobs it is about: an app of another member may lie about its workers
+ */
+export function isTrusted(state: CoordinatorState, worker: string, now: number, user = state.config.user): boolean {
+  if (worker === state.self) return true
+  return isNamed(state, worker) && !isStruckFor(reputationOf(state, worker), now, user)
+}
+
+/** True for the owner's own machines, and peers the owner named. */
+export function isNamed({ ownMachines, config }: CoordinatorState, worker: string): boolean {
+  return ownMachines.has(worker) || config.trusted.has(worker)
+}
+
+/** Who says so when results of this job are wrong. */
+export function accuserIn({ config }: CoordinatorState, { record: { user, spec } }: Job): string {
+  return accuserOf({ user, app: spec.app.manifest.name }, config.user)
+}
+
+/** True while a strike counts against a worker in this job. */
+export function isStruck(state: CoordinatorState, { record }: Job, worker: string, now: number): boolean {
+  return worker !== state.self && isStruckFor(reputationOf(state, worker), now, record.user)
+}
+
+/**
+ * Verified results of a worker for the job's app since its last wrong one, as far as its host allows.
+ * @param host where it gave the result in question, as it may have left; default: where it is
+ */
+export function passesFor(
+  state: CoordinatorState,
+  job: Job,
+  worker: string,
+  now: number,
+  host = state.workers.get(worker)?.network
+): number {
+  const ofHost = host === undefined ? undefined : state.reputations.get(hostName(host))
+  const passes = passesOf(reputationOf(state, worker), job.appClass, now)
+  if (ofHost === undefined) return passes
+  return Math.min(passes, mostPassesAt(ofHost, job.appClass, now, accuserIn(state, job)))
+}
+
+export function reputationLevelOf(
+  state: CoordinatorState,
+  job: Job,
+  worker: string,
+  now: number,
+  host?: string
+): ReputationLevel {
+  const trusted = isTrusted(state, worker, now, job.record.user)
+  return reputationLevel(
+    reputationOf(state, worker),
+    passesFor(state, job, worker, now, host),
+    job.policy,
+    now,
+    trusted
+  )
+}
+
+/** True for workers whose chunks need no second run at once. */
+export function isProven(state: CoordinatorState, job: Job, worker: string, now: number, host?: string): boolean {
+  const level = reputationLevelOf(state, job, worker, now, host)
+  return level === 'trusted' || level === 'established'
+}
+
+/** The vote of an attempt's result, with the chance that its worker is bad. */
+export function weighedVote(state: CoordinatorState, job: Job, attempt: Attempt, now: number): WeighedVote {
+  return { value: countedValue(attempt), bad: badChance(passesFor(state, job, attempt.worker, now, attempt.network)) }
+}

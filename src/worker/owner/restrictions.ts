@@ -1,0 +1,52 @@
+import { nameRefusal, type OwnerRules, patternMatches } from '../../model/owner-rules.ts'
+import { reason, type Reason } from '../../model/reasons.ts'
+import type { WorkerState } from '../state.ts'
+
+/**
+ * The share of the time in which tasks run, so that all together take no more than the part of a core that is lent. The
+ * machine itself may have less than one, where it is a container.
+ */
+export function runShareOf({ owner: { allowance }, machine }: Pick<WorkerState, 'owner' | 'machine'>): number {
+  const { cores, tasks } = allowance
+  return cores >= 1 ? 1 : Math.min(1, cores / tasks / Math.min(1, machine.hardware.cores))
+}
+
+/** Why no new task may begin here; undefined when it may. */
+export function whyNoNewWork({ draining, owner }: WorkerState): Reason | undefined {
+  if (draining !== undefined) return drainingReason(draining)
+  return owner.allowance.takesWork ? undefined : owner.allowance.reason
+}
+
+export function drainingReason(draining: NonNullable<WorkerState['draining']>): Reason {
+  return reason(
+    'DRAINING',
+    draining === 'stopping'
+      ? 'the worker is shutting down'
+      : 'finishes what runs and takes nothing more, until "nightshift node resume" or its next start'
+  )
+}
+
+/** Why the owner does not want to work for this coordinator; undefined when it is welcome. */
+export function coordinatorDenied({ owner }: WorkerState, peer: string): Reason | undefined {
+  return denied(owner.rules?.coordinators, peer, 'coordinator')
+}
+
+export function appDenied({ owner }: WorkerState, name: string): Reason | undefined {
+  return denied(owner.rules?.apps, name, 'app')
+}
+
+/** An image name without a registry means docker.io, as everywhere. */
+export function imageDenied({ owner, config }: WorkerState, image: string): Reason | undefined {
+  const byFlag = config.images && nameRefusal(image, config.images)
+  if (byFlag !== undefined) return reason('IMAGE_REFUSED', byFlag)
+  const refusal = owner.rules === undefined ? undefined : nameRefusal(image, owner.rules.images)
+  return refusal === undefined ? undefined : reason('OWNER_DENIES', refusal)
+}
+
+function denied(lists: OwnerRules['apps'] | undefined, name: string, what: string): Reason | undefined {
+  if (lists === undefined) return undefined
+  if (lists.deny.some(pattern => patternMatches(pattern, name)))
+    return reason('OWNER_DENIES', `the owner of this machine does not want the ${what} ${name}`)
+  if (lists.allow.length === 0 || lists.allow.some(pattern => patternMatches(pattern, name))) return undefined
+  return reason('OWNER_DENIES', `the ${what} ${name} is not among those the owner of this machine wants`)
+}

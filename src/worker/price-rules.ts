@@ -1,0 +1,44 @@
+import { chunkPrice, clampPrice, tariffPrice } from '../market/pricing.ts'
+import { unitsOf } from '../model/bytechip.ts'
+import type { RequirementsView } from '../model/machine.ts'
+import { DEFAULT_PRICES, type PriceRules } from '../model/owner-rules.ts'
+import type { WorkerState } from './state.ts'
+
+/** The price rules in force. The owner's settings come before the level that the worker was started with. */
+export function priceRules({ config, owner }: WorkerState): PriceRules {
+  return { ...DEFAULT_PRICES, level: config.priceLevel, ...config.price, ...owner.rules?.price }
+}
+
+/** The price by level or tariff, in units; undefined where the price script decides. */
+export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: number): bigint | undefined {
+  const rules = priceRules(state)
+  if (rules.strategy === 'script') return undefined
+  return bounded(
+    rules,
+    rules.strategy === 'level' ? chunkPrice(needs, workMs, rules.level) : tariffPrice(needs, workMs, rules),
+    workMs
+  )
+}
+
+/** Keeps the price of so much work within what the owner wants for an hour of it. */
+export function bounded(
+  { minimum, maximum, minPerChunk, maxPerChunk }: PriceRules,
+  price: bigint,
+  workMs: number
+): bigint {
+  const ofWork = (hourly: number): bigint => (unitsOf(hourly) * BigInt(Math.max(1, Math.ceil(workMs)))) / HOUR_MS
+  const ofChunk = (byc?: number) => (byc === undefined ? undefined : unitsOf(byc))
+  return clampPrice(
+    price,
+    minimum === null ? ofChunk(minPerChunk) : ofWork(minimum),
+    maximum === null ? ofChunk(maxPerChunk) : ofWork(maximum)
+  )
+}
+
+const HOUR_MS = 3_600_000n
+
+/** The price level in offers, per mille of the suggested tariff for one core and one GiB. Only bids are binding. */
+export function advertisedLevel(state: WorkerState): number {
+  const { strategy, level, core, gib } = priceRules(state)
+  return strategy === 'tariff' ? Math.max(1, Math.round((core + gib) * 1000)) : level
+}
