@@ -8,7 +8,6 @@ import { rolldown } from 'rolldown'
 import { writeCodeCache } from './code-cache.mjs'
 import { buildDashboard } from './dashboard.mjs'
 import { writeNotices } from './notices.mjs'
-import { fastSpreads } from './spreads.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
@@ -68,7 +67,6 @@ async function build(input) {
     cwd: root,
     input,
     platform: 'node',
-    plugins: [fastSpreads],
     external: id => outside.some(name => id === name || id.startsWith(`${name}/`)),
     resolve: { alias: Object.fromEntries(UNUSED.map(name => [name, false])) }
   })

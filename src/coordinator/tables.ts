@@ -101,7 +101,8 @@ function attemptToJson(attempt: Attempt): unknown {
 /** by job and index */
 export const CHUNKS = stored('chunk').collection<Chunk>({
   // what is empty is left out: most chunks have little to tell
-  toJson: ({ attempts, excluded, appFailures, nodeFailures, disputed, ...rest }) => ({
+  toJson: ({ index, attempts, excluded, appFailures, nodeFailures, disputed, ...rest }) => ({
+    index,
     ...rest,
     ...(attempts.length === 0 ? {} : { attempts: attempts.map(attemptToJson) }),
     ...(excluded.length === 0 ? {} : { excluded }),

@@ -129,7 +129,7 @@ export async function sendBlob(
 /** Adds a job's id to each message. */
 export function forJob<Out>(channel: Sender<Out & { readonly jobId: string }>, jobId: string): Sender<Out> {
   return {
-    send: (message, options) => channel.send({ ...message, jobId }, options),
+    send: (message, options) => channel.send(Object.assign({}, message, { jobId }), options),
     drained: async () => await channel.drained()
   }
 }

@@ -220,8 +220,8 @@ export function onRevealRequest(turn: WorkerTurn, peer: string, request: RevealR
 function reveal(turn: WorkerTurn, attempt: FinishedAttempt): void {
   const { id, coordinator, outcome } = attempt
   const { self, signer } = turn.state
-  const work = { ...outcome.ran, inputHash: attempt.input.sha256, specHash: attempt.spec.sha256 }
-  const attestation = { ...id, ...work, worker: self, coordinator, resultHash: outcome.value, exitCode: 0 }
+  const work = { inputHash: attempt.input.sha256, ...outcome.ran, specHash: attempt.spec.sha256 }
+  const attestation = { worker: self, ...id, ...work, coordinator, resultHash: outcome.value, exitCode: 0 }
   if (attempt.state !== 'ACCEPTED') attempt.state = 'REVEALED'
   // it asks for what it knows of
   attempt.acknowledged = true

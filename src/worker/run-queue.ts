@@ -64,7 +64,8 @@ export function startQueued(turn: WorkerTurn): void {
     if (neededMiB > 0 && running + own > 0 && !reservedMiB.hasRoom(charged, neededMiB, diskMiB)) continue
     reservedMiB.add(charged, neededMiB)
     handedOver.set(charged, own + placesOf(turn.state, task))
-    attempts.set(key, { ...task, state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) })
+    const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) } as const
+    attempts.set(key, Object.assign({}, task, started))
     turn.effect({ kind: 'run', key, task })
     running++
   }

@@ -133,7 +133,7 @@ export class TaskRunner {
     const times: { held?: Held } = {}
     const withTimes = (result: TaskResult): TaskResult => {
       pass.leave()
-      return { ...result, held: { slotMs: 0, waitedMs: 0, ...times.held, idleMs: pass.idleMs() } }
+      return Object.assign({}, result, { held: { slotMs: 0, waitedMs: 0, ...times.held, idleMs: pass.idleMs() } })
     }
     try {
       const result = await this.#bundles.use(task, until, async bundle => {
@@ -149,7 +149,7 @@ export class TaskRunner {
           // content that is here already comes whatever the signal says
           until.throwIfAborted()
           return checkFiles(
-            await this.#runAdmitted({ ...bundle, key, task, input, secrets }, signal, times),
+            await this.#runAdmitted({ task, ...bundle, key, input, secrets }, signal, times),
             bundle.spec
           )
         } finally {

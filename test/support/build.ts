@@ -13,7 +13,7 @@ export default function buildWhenChanged(): void {
   const files = readdirSync('src', { recursive: true, encoding: 'utf8' })
     .filter(name => SOURCE.test(name))
     .map(name => join('src', name))
-  const scripts = ['build', 'dashboard', 'notices', 'spreads'].map(name => `scripts/${name}.mjs`)
+  const scripts = ['build', 'dashboard', 'notices'].map(name => `scripts/${name}.mjs`)
   if (['package-lock.json', ...scripts, ...files].some(file => statSync(file).mtimeMs > built))
     execFileSync('npm', ['run', '--silent', 'build'], { stdio: 'inherit' })
 }

@@ -52,8 +52,8 @@ export function creditFor(
   const spared = apart === undefined ? 0n : (losses.get(apart) ?? 0n)
   const lost = lossBy(state, { coordinator, charged }, now, spared)
   return {
-    ...tally.outstanding(coordinator, apart),
     limit: creditLimit(state.config.creditLimit, paid, lost),
+    ...tally.outstanding(coordinator, apart),
     lost,
     apart
   }

@@ -92,9 +92,9 @@ export function attestationOf(
   const { job, chunk, attempt } = found
   job.ran ??= ranOf(taskOf(job.record.spec, job.record.chunkCount))
   return {
+    inputHash: chunk.input.sha256,
     ...idOf(found),
     ...job.ran,
-    inputHash: chunk.input.sha256,
     specHash: job.task?.ref.sha256 ?? '',
     worker: attempt.worker,
     coordinator: self,

@@ -179,7 +179,7 @@ export class ControlSession {
       this.#context.countFrame()
       if (frame.messages.some(message => message.hello !== undefined))
         throw new PeerFault('HELLO_REPEATED', 'the peer sent a second Hello')
-      await this.#handOn({ ...frame, bytes: length }, events)
+      await this.#handOn(Object.assign(frame, { bytes: length }), events)
       return weightOf(frame.messages) + FRAME_WEIGHT + length / BYTES_PER_MESSAGE
     } finally {
       endTurn()

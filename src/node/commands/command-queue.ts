@@ -224,10 +224,10 @@ export class CommandQueue {
         }
         const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
         task.startedAt = Date.now()
-        const outcome = await lane.slot.run({ ...invocation, env, content, signal, gate, memory, pool: host.memory })
+        const outcome = await lane.slot.run({ signal, ...invocation, env, content, gate, memory, pool: host.memory })
         if (outcome !== 'rerun') {
           if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
-            return { ...outcome, seq, machine, slot: lane.number, attempts: task.attempt }
+            return { seq, ...outcome, machine, slot: lane.number, attempts: task.attempt }
           wantedMiB = Math.ceil(2 * memory.usedMiB)
         }
         content.discard()

@@ -121,7 +121,7 @@ export class Slot {
       ...changeSet.notes,
       ...(kind === 'overlay' || kind === 'copy' ? hints(errors, spec) : [])
     ]
-    return { ...exit, stdout: output.stdout.content, stderr: output.stderr.content, changes, notes, discarded }
+    return { changes, ...exit, stdout: output.stdout.content, stderr: output.stderr.content, notes, discarded }
   }
 
   async #viewFor(inputs: CommandInputs): Promise<OpenView> {

@@ -113,7 +113,7 @@ export async function supervise(
       ...(memory.isLimit ? { memoryLimitMiB: memory.reservedMiB } : {}),
       ...(timeoutMs === Infinity ? {} : { timeoutMs })
     }
-    return { ...exit, ...failed, startedAt, wallMs: elapsedMs(), resources, notes }
+    return { startedAt, ...exit, ...failed, wallMs: elapsedMs(), resources, notes }
   } finally {
     hasEnded = true
     clearInterval(poll)

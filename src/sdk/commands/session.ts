@@ -152,7 +152,7 @@ function withoutResult(problem: string): Ending {
 }
 
 function outcomeOf<C extends FilledCommand>({ command }: PlannedTask<C>, ending: Ending): CommandOutcome<C> {
-  return { ...ending, command, stdout: outputOf(ending.stdout), stderr: outputOf(ending.stderr) }
+  return { command, ...ending, stdout: outputOf(ending.stdout), stderr: outputOf(ending.stderr) }
 }
 
 function outputOf(range: FileRange | undefined): CommandOutput {

@@ -124,7 +124,7 @@ export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
   const { worker, commitment, reveal } = found.attempt
   reveal.since ??= reveal.askedAt ?? turn.now
   reveal.askedAt = turn.now
-  turn.askReveal(worker, commitment.batch?.id ?? '', { ...idOf(found), commitment: commitment.hash })
+  turn.askReveal(worker, commitment.batch?.id ?? '', { commitment: commitment.hash, ...idOf(found) })
 }
 
 /** Most results asked for in one message. */

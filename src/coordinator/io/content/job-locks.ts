@@ -176,7 +176,7 @@ export class StepContent {
 
   /** Stores content and locks it. */
   async put(data: AsyncIterable<Uint8Array> | Uint8Array, options: Omit<PutOptions, 'lock'> = {}): Promise<BlobRef> {
-    return await this.#blobs.put(data, { ...options, lock: async sha256 => await this.#lock(sha256) })
+    return await this.#blobs.put(data, Object.assign({}, options, { lock: (sha256: string) => this.#lock(sha256) }))
   }
 
   /** Resolves when no deletion of it is in progress: what is stored from then on stays. */

@@ -55,7 +55,7 @@ export class JobRecorder {
     this.record.attempts++
     const succeededOn = (this.record.succeededOn ??= {})
     if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
-    this.attempts.push({ ...id, worker, price: '0', usage, startedAt, limits, ...outcome })
+    this.attempts.push({ worker, ...id, price: '0', usage, startedAt, limits, ...outcome })
     for (const stream of ['stdout', 'stderr'] as const) {
       const { size } = result[stream]
       if (size > 0)
