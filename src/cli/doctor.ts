@@ -5,10 +5,22 @@ import { present } from '../util/format.ts'
 import type { Severity } from '../cluster/doctor/machine-checks.ts'
 import { diagnose, type DoctorReport } from '../cluster/doctor/diagnose.ts'
 
+const HELP = `
+Each finding has a code and a severity: ok, note, warning or broken. Any broken one sets exit code 1.
+
+  machine      NODE_VERSION ISOLATION ENGINE EXPOSURE CAPACITY MEMORY_LOW GPU GPU_DRIVER SELF_TEST CHECK_FAILED
+  storage      DATA_FOLDER DISK_SLOW DISK_LOW DISK_FULL OPEN_FILES
+  node         NOT_RUNNING NODE_SICK NOT_DIALABLE DIALABLE_UNKNOWN PEER_UNREACHED
+  peers        CLOCK_DRIFT CLOCK_UNKNOWN VERSION_OLD PEERS_NEWER
+  worker       NO_COORDINATOR COORDINATOR_REFUSED NO_PLATFORM OWNER_STOPS OWNER_LIMITS OWNER_CONFIG
+  auctions     NO_AUCTIONS AUCTIONS_LOST AUCTIONS_NOT_ENTERED
+  coordinator  NO_WORKERS`
+
 export function define(command: Command, run: Run): void {
   withOutput(command)
     .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
     .option('--no-self-tests', 'do not run a test task on each platform, which takes a few seconds')
+    .addHelpText('after', HELP)
     .action(run(doctor))
 }
 

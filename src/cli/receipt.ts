@@ -16,6 +16,11 @@ import { checkReceiptFile, compareOutputs } from '../sdk/receipts/check.ts'
 import { exportWorkerReceipt } from '../node/receipt-export.ts'
 import { TERMINAL } from './terminal.ts'
 
+const VERIFY_HELP = `
+The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running
+them. It does not prove that the parameters are the ones you intended, that the chunks cover the whole input, or that
+the output was assembled from their results.`
+
 export function define(receipt: Command, run: Run): void {
   withCoordinator(addCommand(receipt, 'verify <file>', 'check a receipt: every signature, line and sum; needs no node'))
     .option('--outputs <dir>', 'compare these output files with those of the job')
@@ -25,6 +30,7 @@ export function define(receipt: Command, run: Run): void {
     .option('--input <file|dir|->', 'for --rerun: the input of the job, to be cut again')
     .option(...ALLOW_PROCESS_ISOLATION)
     .option('--chunks <dir>', 'for --rerun: its chunks as data_<n>.bin, where it was cut by a block')
+    .addHelpText('after', VERIFY_HELP)
     .action(run(verify))
   addCommand(receipt, 'export', 'write what a worker did and was paid, in one file it signs; the worker must not run')
     .requiredOption('--out <file>', 'where to write it')

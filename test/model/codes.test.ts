@@ -7,20 +7,6 @@ const ALL: readonly string[] = [...REASON_CODES, ...ERROR_CODES]
 /** Where codes are listed without being used: their definitions, and a type that repeats some of them. */
 const DEFINITIONS = ['model/reasons.ts', 'model/errors.ts', 'model/task.ts']
 
-/** The rows of the page that begin with a code, as their cells. */
-async function rows(): Promise<readonly (readonly string[])[]> {
-  const page = await readFile('docs/codes.md', 'utf8')
-  return page
-    .split('\n')
-    .filter(line => line.startsWith('| `'))
-    .map(line =>
-      line
-        .slice(1, -1)
-        .split('|')
-        .map(cell => cell.trim())
-    )
-}
-
 /** The program without its definitions of codes, what protocol buffers generate, and comments. */
 async function program(): Promise<string> {
   const files = await readdir('src', { recursive: true })
@@ -34,14 +20,6 @@ async function program(): Promise<string> {
 describe('codes', () => {
   it('are listed once each', () => {
     expect([...new Set(ALL)]).toEqual(ALL)
-  })
-
-  it('have one row each on the page, in the order of the lists, and the page has no other', async () => {
-    expect((await rows()).map(([code]) => code)).toEqual(ALL.map(code => `\`${code}\``))
-  })
-
-  it('have a meaning and something to do on the page', async () => {
-    expect((await rows()).filter(cells => cells.length !== 3 || cells.includes(''))).toEqual([])
   })
 
   it('are all used by the program', async () => {

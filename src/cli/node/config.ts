@@ -1,12 +1,12 @@
 import type { Command } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
-import { isSetting, type OwnerRules, type OwnerSettings } from '../../model/owner-rules.ts'
-import { ownerFile, readOwnerRules, writeOwnerSettings, writtenSettings } from '../../node/owner-watch.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { isSetting, type OwnerSettings } from '../../model/owner-rules.ts'
+import { readOwnerRules, writtenSettings } from '../../node/owner-watch.ts'
 import { addCommand, type Run } from '../options.ts'
 import { jsonOrText } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
 import { parseSchedule } from '../../node/hours.ts'
+import { settingsFile, withSetting, flattenRules, changeSettings } from '../../node/owner-settings.ts'
 
 export function define(config: Command, run: Run): void {
   withOwnerSettings(addCommand(config, 'list', 'the rules in force, and which of them you set')).action(run(list))
@@ -57,7 +57,7 @@ export async function setConfig(
     let next: object = settings
     for (let i = 0; i < pairs.length; i += 2) {
       const [name = '', text = ''] = pairs.slice(i)
-      next = withKey(next, name.split('.'), valueOf(name, text))
+      next = withSetting(next, name.split('.'), valueOf(name, text))
     }
     return next
   })
@@ -75,7 +75,7 @@ export async function unsetConfig(keys: readonly string[], command: ConfigComman
       remedy: '"nightshift config list" shows all settings'
     })
   await change(command, settings =>
-    keys.reduce<object>((rest, key) => withKey(rest, key.split('.'), undefined), settings)
+    keys.reduce<object>((rest, key) => withSetting(rest, key.split('.'), undefined), settings)
   )
 }
 
@@ -83,9 +83,9 @@ export async function unsetConfig(keys: readonly string[], command: ConfigComman
 async function change(command: ConfigCommand, changed: (settings: OwnerSettings) => object): Promise<void> {
   // settings that cannot be followed are repaired with this command
   const file = settingsFile(command)
-  const before = await readOwnerRules(file).then(flat, () => new Map<string, string>())
+  const before = await readOwnerRules(file).then(flattenRules, () => new Map<string, string>())
   const rules = await changeSettings(command, changed)
-  const after = flat(rules)
+  const after = flattenRules(rules)
   const names = [...new Set([...before.keys(), ...after.keys()])].filter(name => before.get(name) !== after.get(name))
   printResult(
     command.output,
@@ -93,40 +93,4 @@ async function change(command: ConfigCommand, changed: (settings: OwnerSettings)
     names.length === 0 && 'nothing changes: that was in force already',
     ...names.map(name => `${name}  ${after.get(name) ?? 'none'}  (was ${before.get(name) ?? 'none'})`)
   )
-}
-
-/** Rules by their full names, such as `inUse.cpu`, as text. */
-function flat(rules: object, prefix = ''): ReadonlyMap<string, string> {
-  return new Map(
-    Object.entries(rules).flatMap(([name, value]: [string, unknown]) =>
-      isObject(value) && !Array.isArray(value)
-        ? [...flat(value, `${prefix}${name}.`)]
-        : [[`${prefix}${name}`, JSON.stringify(value)] as const]
-    )
-  )
-}
-
-/** Writes the owner's settings after `change`. Returns the rules that follow from them. */
-export async function changeSettings(
-  command: ConfigCommand,
-  change: (settings: OwnerSettings) => object
-): Promise<OwnerRules> {
-  const file = settingsFile(command)
-  return await writeOwnerSettings(file, change(await writtenSettings(file)))
-}
-
-export function settingsFile({ data, config }: ConfigCommand): string {
-  return ownerFile(data ?? dataFolder('worker'), { file: config })
-}
-
-function withKey(settings: object, [first = '', ...rest]: readonly string[], value: unknown): Record<string, unknown> {
-  const { [first]: inner, ...others } = settings as Record<string, unknown>
-  const next = rest.length === 0 ? value : withKey(isObject(inner) ? inner : {}, rest, value)
-  // an empty group would contradict other settings as if something in it were set
-  const isGone = next === undefined || (value === undefined && isObject(next) && Object.keys(next).length === 0)
-  return isGone ? others : { ...others, [first]: next }
-}
-
-function isObject(value: unknown): value is object {
-  return typeof value === 'object' && value !== null
 }

@@ -10,7 +10,8 @@ import type { AuctionView } from '../../worker/state.ts'
 import { addCommand, anyWhole, type Run, someTime } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { exactTime, reasonText, roundedAmount } from '../../util/format.ts'
-import { changeSettings, type ConfigCommand, settingsFile, withOwnerSettings } from './config.ts'
+import { changeSettings, settingsFile } from '../../node/owner-settings.ts'
+import { type ConfigCommand, withOwnerSettings } from './config.ts'
 import { workerLines } from './status.ts'
 
 /** The `node` commands with which the owner of this machine directs its worker. */

@@ -1,0 +1,49 @@
+import type { OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
+import { ownerFile, writeOwnerSettings, writtenSettings } from './owner-watch.ts'
+import { dataFolder } from '../util/paths.ts'
+
+/** Selects a settings file: `config`, or else the one in the data directory. */
+interface SettingsLocation {
+  readonly data?: string
+  readonly config?: string
+}
+
+export function settingsFile({ data, config }: SettingsLocation): string {
+  return ownerFile(data ?? dataFolder('worker'), { file: config })
+}
+
+/** Writes the owner's settings after `change`. Returns the rules that follow from them. */
+export async function changeSettings(
+  location: SettingsLocation,
+  change: (settings: OwnerSettings) => object
+): Promise<OwnerRules> {
+  const file = settingsFile(location)
+  return await writeOwnerSettings(file, change(await writtenSettings(file)))
+}
+
+export function withSetting(
+  settings: object,
+  [first = '', ...rest]: readonly string[],
+  value: unknown
+): Record<string, unknown> {
+  const { [first]: inner, ...others } = settings as Record<string, unknown>
+  const next = rest.length === 0 ? value : withSetting(isObject(inner) ? inner : {}, rest, value)
+  // an empty group would contradict other settings as if something in it were set
+  const isGone = next === undefined || (value === undefined && isObject(next) && Object.keys(next).length === 0)
+  return isGone ? others : { ...others, [first]: next }
+}
+
+/** Rules by their full names, such as `inUse.cpu`, as text. */
+export function flattenRules(rules: object, prefix = ''): ReadonlyMap<string, string> {
+  return new Map(
+    Object.entries(rules).flatMap(([name, value]: [string, unknown]) =>
+      isObject(value) && !Array.isArray(value)
+        ? [...flattenRules(value, `${prefix}${name}.`)]
+        : [[`${prefix}${name}`, JSON.stringify(value)] as const]
+    )
+  )
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === 'object' && value !== null
+}
