@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { lstat, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { LIMITS } from '../model/limits.ts'
 import { detectIsolation } from '../runtime/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { createNetworkKey } from '../network/network-key.ts'
@@ -233,7 +234,7 @@ export async function stopNodes(nodes: readonly NodeProcess[], patienceMs?: numb
   await waitForAll([...processes.values()].map(async node => await stopNodeProcess(node, patienceMs)))
 }
 
-export const MAX_WORKERS = 100
+export const MAX_WORKERS = LIMITS.localWorkers
 
 /**
  * @param special how many of the workers are not simply honest

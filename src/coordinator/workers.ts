@@ -1,4 +1,5 @@
 import { withoutWorker } from '../market/auction.ts'
+import { LIMITS } from '../model/limits.ts'
 import { machineName, type OfferView, type Isolation } from '../model/machine.ts'
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
@@ -105,7 +106,7 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
 }
 
 /** Tasks at a time a single worker is believed to run: more would only hoard leases. */
-const MOST_SLOTS = 256
+const MOST_SLOTS = LIMITS.workerSlots
 /** An offer holds this long at most, whatever it says. */
 const MOST_VALID_MS = 600_000
 /** In the names of all its GPUs together. Each job that waits for a model searches them in every turn. */

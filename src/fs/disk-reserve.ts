@@ -2,9 +2,10 @@ import { statfs } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
 import { NightshiftError } from '../model/errors.ts'
+import { LIMITS } from '../model/limits.ts'
 
 /** Space that stays free on the disk of a node, bytes: it stands still when its database cannot write. */
-export const RESERVE_BYTES = 256 * 1024 * 1024
+export const RESERVE_BYTES = LIMITS.diskReserveBytes
 /** Bytes that may be written between two looks at the disk. */
 export const CHECKED_BYTES = 8 * 1024 * 1024
 

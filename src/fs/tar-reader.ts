@@ -1,4 +1,5 @@
 import { type Extract, extract } from 'tar-stream'
+import { LIMITS } from '../model/limits.ts'
 
 /** The part of the library that reads what stands before an entry. */
 interface LongHeaders {
@@ -10,10 +11,10 @@ interface LongHeaders {
 }
 
 /** Bytes of long names and attributes: so many at once, and so many more with each entry. */
-const MOST_HEADER_BYTES = 2 * 1024 * 1024
+const MOST_HEADER_BYTES = LIMITS.tarHeaderBytes
 const USUAL_HEADER_BYTES = 1024
 /** Linux has no longer paths, and the time to tidy one grows with the square of its length. */
-export const MOST_NAME_CHARS = 4096
+export const MOST_NAME_CHARS = LIMITS.tarPathChars
 
 /**
  * Reads the entries of a tar. Attributes that an archive gives to all its entries are left out, as the library copies

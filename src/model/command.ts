@@ -1,10 +1,8 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { COMMAND_LIMITS } from './command-limits.ts'
 import { Choice, closed, Count } from './files.ts'
+import { LIMITS } from './limits.ts'
 
 // Paths and arguments may hold bytes that are not UTF-8: see util/os-string.ts.
-
-export { COMMAND_LIMITS }
 
 const Text = Type.String({ pattern: '^[^\\u0000]*$' })
 /** absolute, or relative to the job's directory */
@@ -25,14 +23,14 @@ export const CommandJobSpecSchema = Type.Object(
     /** default 0o022 */
     umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
     /** existing directories outside `cwd` whose changes are recorded too */
-    writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: COMMAND_LIMITS.writableDirectories })),
+    writable: Type.Optional(Type.Array(AbsolutePath, { maxItems: LIMITS.writableDirectories })),
     network: Type.Optional(Type.Boolean()),
     /** no sandbox, no change set, and no rerun after a machine is lost */
     inPlace: Type.Optional(Type.Boolean()),
     /** `local`: only the caller's machine. `remote`: only the others. Default: all own machines */
     placement: Type.Optional(Choice(['local', 'remote'])),
     /** commands at a time on all machines together; may exceed their slots. Default: one per slot */
-    parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: COMMAND_LIMITS.parallel })),
+    parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     /** a slot starts its next command only after the client has acknowledged the last result */
     lockstep: Type.Optional(Type.Boolean()),
     /** runs of a failing command; default 2, in place 1 */

@@ -1,38 +1,293 @@
-/** Bounds for everything that other nodes send. */
+/**
+ * The table of limits. It is in the lowest layer because schemas need it; src/limits/ has the mechanisms.
+ *
+ * docs/limits.md is generated from this file. A line comment starts a section, each entry's comment reads
+ * "what | scope | what happens beyond it", and the suffix of its name gives the unit.
+ */
 export const LIMITS = {
-  /** larger control frames are rejected unread */
-  frameBytes: 256 * 1024,
-  /** messages in one frame */
-  frameMessages: 2048,
-  /** larger content travels as a blob instead of inside a message */
-  inlineBytes: 8 * 1024,
-  /** of a result that travel inside its reveal: a coordinator can ask for thousands of results at once */
-  inlineFiles: 32,
-  /** waiting to be sent to one peer */
-  controlQueueBytes: 8 * 1024 * 1024,
-  /** one piece of a blob transfer */
-  blobPieceBytes: 1024 * 1024,
-  blobPiecesInFlight: 4,
-  reasonChars: 2000,
-  /** a task specification */
-  specBytes: 4 * 1024 * 1024,
-  /** of one task */
-  resultFiles: 100_000,
-  /** in all paths of one task's result together: a coordinator holds them in memory until the result counts */
-  resultPathChars: 8 * 1024 * 1024,
-  /** of one task */
-  resultBytes: 2 * 1024 ** 3,
-  /** log text of one attempt for the coordinator, each of stdout and stderr */
-  attemptLogBytes: 64 * 1024,
-  /** programs that an app needs of a machine, and modules of its Python, each */
-  tools: 64,
-  /** all secrets of one app; a system takes less than 128 KiB in one variable */
-  secretBytes: 96 * 1024,
-  memberJobRate: { perSecond: 1 / 4, atOnce: 20_000 },
-  unearnedLeaseRate: { perSecond: 0.1, atOnce: 4096 },
+  // Commands (`map`)
+  /** Input lines, rows, blocks or combinations | call | `NS_E_TOO_LARGE` */
+  mapInputs: 1_000_000,
+  /** File of input values | file | `NS_E_TOO_LARGE` */
+  mapListBytes: 256 * 1024 ** 2,
+  /** Argument or shell line (Linux's limit) | command | `NS_E_TOO_LARGE` */
+  argumentBytes: 128 * 1024 - 1,
+  /** Concurrent commands (`--jobs`) | job | Rejected */
+  parallelCommands: 512,
+  /** Writable directories | job | Rejected */
+  writableDirectories: 64,
+  /** Project size, without inputs | job | The project is not sent to other machines */
+  snapshotBytes: 1024 ** 3,
+  /** Project files, without inputs | job | The project is not sent to other machines */
+  snapshotPaths: 100_000,
+  /** Changed paths | command | The command fails */
+  changedPaths: 500_000,
+  /** Output returned by the SDK's `map` | command | `NS_E_TOO_LARGE` */
+  sdkOutputBytes: 64 * 1024 ** 2,
+
+  // Jobs and apps
+  /** Input file or upload | file | `NS_E_TOO_LARGE` */
+  inputBytes: 1024 ** 4,
+  /** Files in a directory or bucket | input | Rejected */
+  inputFiles: 100_000,
+  /** Chunks | job | Rejected */
   chunksPerJob: 1_000_000,
-  /** in the input of a sandbox, and in the output of a job: each takes room, and a few names can have millions */
+  /** Directories | task input or job output | `NS_E_TOO_LARGE` */
   folders: 1_000_000,
-  /** one file that is uploaded, or one input file of a job */
-  inputBytes: 1024 ** 4
+  /** Task specification | task | `NS_E_TOO_LARGE` */
+  specBytes: 4 * 1024 * 1024,
+  /** App files | app | `NS_E_TOO_LARGE` */
+  appFiles: 10_000,
+  /** App size | app | `NS_E_TOO_LARGE` */
+  appBytes: 512 * 1024 * 1024,
+  /** Required programs, and required Python modules | app | Rejected */
+  tools: 64,
+  /** Secrets, which must fit in environment variables | app | `NS_E_TOO_LARGE` */
+  secretBytes: 96 * 1024,
+  /** Processes | container | The task cannot run more */
+  containerProcesses: 256,
+  /** Workers | local cluster | Rejected */
+  localWorkers: 100,
+  /** Disk space kept free for the database | node | New content is rejected */
+  diskReserveBytes: 256 * 1024 * 1024,
+
+  // Data formats
+  /** Line or table record | record | Rejected */
+  recordBytes: 16 * 1024 * 1024,
+  /** Workbook, compressed or not | file | `NS_E_TOO_LARGE` */
+  workbookMiB: 256,
+  /** Decompressed size allowed at any ratio | file | The ratio limit applies */
+  freeExpansionBytes: 256 * 1024 ** 2,
+  /** Compression ratio | file | `NS_E_TOO_LARGE` */
+  expansionRatio: 500,
+  /** Decompressed log input | job | `NS_E_TOO_LARGE` */
+  logSpoolGiB: 16,
+
+  // Results
+  /** Result size | task | The task fails */
+  resultBytes: 2 * 1024 ** 3,
+  /** Result files | task | The task fails */
+  resultFiles: 100_000,
+  /** Total length of result paths, which stay in memory until verified | task | The task fails */
+  resultPathChars: 8 * 1024 * 1024,
+  /** Stdout and stderr, each | attempt | Truncated */
+  attemptLogBytes: 64 * 1024,
+  /** Log | job | Later lines are dropped */
+  jobLogChars: 256 * 1024 * 1024,
+  /** List of result files | task | The result is rejected */
+  resultListBytes: 64 * 1024 * 1024,
+  /** Result lists waiting to be read | host | The list is requested again later */
+  queuedResultListBytes: 1024 ** 3,
+  /** Files of unverified results; a host gets half per user | coordinator | Long lists wait */
+  unverifiedFiles: 2_000_000,
+
+  // Images and archives
+  /** Manifest, index or config | document | `NS_E_IMAGE` */
+  imageDocumentBytes: 4 * 1024 * 1024,
+  /** Files in all layers | image | `NS_E_IMAGE` */
+  imageFiles: 2_000_000,
+  /** Directories | image | `NS_E_IMAGE` */
+  imageDirectories: 500_000,
+  /** Directory depth | image | `NS_E_IMAGE` */
+  imageDepth: 256,
+  /** Declared volumes | image | The task fails */
+  imageVolumes: 16,
+  /** Memory for unpacking images, at most half the heap | node | The largest fails with `NS_E_IMAGE` */
+  imageMemoryBytes: 1024 ** 3,
+  /** Entries of a saved image | archive | `NS_E_IMAGE` */
+  imageArchiveEntries: 4096,
+  /** App archive, as base64 | request | Rejected */
+  appArchiveBytes: 96 * 1024 * 1024,
+  /** Path in a tar archive | entry | The archive is rejected */
+  tarPathChars: 4096,
+  /** Extended tar headers | entry | The archive is rejected */
+  tarHeaderBytes: 2 * 1024 * 1024,
+
+  // HTTP API
+  /** Connections, at most 1/8 of the open-file limit | server | The oldest unauthenticated one is closed */
+  apiConnections: 512,
+  /** Connections of one user | server | That user's oldest is closed */
+  apiUserShare: 1 / 2,
+  /** Authenticated connections | server | The user with most loses the oldest */
+  apiAuthenticatedShare: 7 / 8,
+  /** Requests per minute, except with the local token | user | HTTP 429 */
+  requestsPerMinute: 6000,
+  /** Unauthenticated requests per minute | IP address | HTTP 429 */
+  anonymousRequestsPerMinute: 120,
+  /** Concurrent reads, and concurrent writes | member | Queued */
+  concurrentRequests: 8,
+  /** Requests in one queue | user | `NS_E_TOO_OFTEN` */
+  queuedRequests: 256,
+  /** Headers | request | `NS_E_TOO_LARGE` */
+  requestHeaders: 500,
+  /** JSON body | request | Rejected */
+  bodyBytes: 256 * 1024,
+  /** JSON body on routes that take file lists | request | Rejected */
+  largeBodyBytes: 32 * 1024 * 1024,
+  /** Unauthenticated body | request | Rejected */
+  anonymousBodyBytes: 16 * 1024,
+  /** Submitted commands | request | Rejected */
+  commandBatch: 5000,
+  /** Body on command routes | request | Rejected */
+  commandRequestBytes: 32 * 1024 * 1024,
+  /** Estimated client memory for a response | response | `NS_E_TOO_LARGE` */
+  responseBytes: 128 * 1024 ** 2,
+  /** Estimated client memory for all pages of a list | list | `NS_E_TOO_LARGE` */
+  listResponseBytes: 512 * 1024 ** 2,
+
+  // Users and members
+  /** Users | coordinator | `NS_E_TOO_LARGE` */
+  users: 10_000,
+  /** Valid API keys | user | `NS_E_TOO_LARGE` */
+  apiKeys: 1000,
+  /** Secrets | user | `NS_E_TOO_LARGE` */
+  secrets: 100,
+  /** Webhooks | user | `NS_E_TOO_LARGE` */
+  webhooks: 20,
+  /** Templates | user | `NS_E_TOO_LARGE` */
+  templates: 10_000,
+  /** Jobs not yet started | user | `NS_E_TOO_LARGE` */
+  draftJobs: 1000,
+  /** Jobs, including finished ones | member | `NS_E_TOO_LARGE` */
+  memberJobs: 10_000,
+  /** New jobs; each leaves a ledger account in memory | member | `NS_E_TOO_OFTEN` */
+  memberJobRate: { perSecond: 1 / 4, atOnce: 20_000 },
+  /** Memory for job definitions | member | `NS_E_TOO_LARGE` */
+  memberJobBytes: 128 * 1024 * 1024,
+  /** Memory for pushed apps | member | `NS_E_TOO_LARGE` */
+  memberAppBytes: 32 * 1024 * 1024,
+  /** Input files and chunks in all jobs | member | `NS_E_TOO_LARGE` */
+  memberFilesAndChunks: 2_000_000,
+  /** Heap for jobs, and again for chunks; one member gets half of what is left | all members | `NS_E_TOO_LARGE` */
+  memberHeapShare: 1 / 3,
+
+  // Untrusted workers of a coordinator
+  /** Advertised slots | worker | The excess is ignored */
+  workerSlots: 256,
+  /** Leases not earned by accepted results | host and job | No further leases until it refills */
+  unearnedLeaseRate: { perSecond: 0.1, atOnce: 4096 },
+  /** Fruitless attempts at undecided chunks | host and job | The host starts no new chunks */
+  fruitlessAttemptsPerJob: 512,
+  /** Fruitless attempts at undecided chunks | host and user | The host starts no new chunks */
+  fruitlessAttemptsPerUser: 4096,
+  /** Memory for payment receipts, refilled over days | host | Only workers that have earned the base credit get work */
+  receiptBytes: 32 * 1024 * 1024,
+
+  // Untrusted coordinators of a worker
+  /** Leases that never run; the burst grows with the slots | host | Leases are declined */
+  unusedLeaseRate: { perSecond: 25, atOnce: 512 },
+  /** Results awaiting a decision | host | Leases are declined */
+  keptResults: 8192,
+  /** Coordinators and members with unpaid work; tripled for one that has paid | host | Leases are declined */
+  unpaidUsers: 32,
+  /** Reveals | result | Requests are ignored */
+  resultReveals: 100,
+  /** Remembered bids | coordinator | The oldest is forgotten */
+  bidsPerCoordinator: 1000,
+  /** Remembered bids | worker | The host with most loses its oldest */
+  bids: 16_000,
+  /** Records of new coordinators that are offline | worker | Those that paid least are forgotten */
+  newCoordinators: 1000,
+  /** Price script runs | host | No bid */
+  priceScriptRate: { perSecond: 5, atOnce: 100 },
+  /** App documents parsed, and image documents | host | Throttled */
+  documentByteRate: { perSecond: 256 * 1024, atOnce: 8 * 1024 * 1024 },
+
+  // Peer connections
+  /** Inbound connections | peer | The oldest is closed */
+  connectionsPerPeer: 2,
+  /** Untrusted connections | host | Rejected */
+  connectionsPerHost: 16,
+  /** Multiple of a host's connections and rates | IPv6 subnet | As for a host */
+  hostsPerSubnet: 4,
+  /** Untrusted connections through a relay | relay | Rejected */
+  connectionsPerRelay: 40,
+  /** Untrusted inbound connections | node | The subnet using most of its allowance loses one */
+  untrustedConnections: 300,
+  /** Extra connections for known peers | subnet | Counted as untrusted */
+  knownConnectionsPerSubnet: 128,
+  /** Extra connections for known peers | node | Counted as untrusted */
+  knownConnections: 600,
+  /** Outbound connections for discovery | node | The oldest is closed */
+  discoveryConnections: 64,
+  /** Time to send Hello | connection | Closed */
+  helloTimeoutMs: 15_000,
+  /** Pending handshakes | node | Rejected */
+  handshakes: 1000,
+  /** Pending handshakes without a subnet limit | node | The subnet limit applies */
+  unrestrictedHandshakes: 500,
+  /** Pending handshakes at a busy node | subnet | Rejected */
+  handshakesPerSubnet: 2,
+  /** New inbound connections | host | Rejected */
+  inboundConnectionRate: { perSecond: 10, atOnce: 10 },
+  /** Dials to addresses from untrusted peers | host | Not dialled */
+  dialRate: { perSecond: 2, atOnce: 64 },
+  /** Dials through a relay to such addresses | relay | Not dialled */
+  relayedDialRate: { perSecond: 1, atOnce: 16 },
+  /** DHT queries | host | Rejected */
+  dhtQueryRate: { perSecond: 5, atOnce: 200 },
+  /** Peers learned from DHT responses | host | Ignored */
+  dhtPeerRate: { perSecond: 10, atOnce: 128 },
+  /** Coordinator lists | host | Skipped */
+  peerListRate: { perSecond: 1 / 15, atOnce: 4 },
+
+  // Peer messages
+  /** Control frame | frame | Rejected unread */
+  frameBytes: 256 * 1024,
+  /** Messages | frame | Rejected */
+  frameMessages: 2048,
+  /** Reason text | message | Truncated by the sender */
+  reasonChars: 2000,
+  /** Content inside a control message | file | Sent as a blob */
+  inlineBytes: 8 * 1024,
+  /** Files inside a reveal | result | Sent as blobs */
+  inlineFiles: 32,
+  /** Content inside a command result | file | Sent as a blob */
+  commandInlineBytes: 64 * 1024,
+  /** Blob piece | request | Split into pieces */
+  blobPieceBytes: 1024 * 1024,
+  /** Blob pieces in flight | transfer | Queued */
+  blobPiecesInFlight: 4,
+  /** Blob requests | host | Throttled */
+  blobRequestRate: { perSecond: 3_000, atOnce: 10_000 },
+  /** Messages from untrusted peers, weighted by cost | host | Throttled */
+  untrustedMessageRate: { perSecond: 5_000, atOnce: 50_000 },
+  /** Unsent messages | peer | The send fails */
+  controlQueueBytes: 8 * 1024 * 1024,
+  /** Unsent messages to untrusted peers | node | The session that has lagged longest ends */
+  unsentBytes: 64 * 1024 * 1024,
+  /** Unread data from untrusted peers | node | The subnet with most loses its largest connection */
+  unreadBytes: 128 * 1024 ** 2,
+  /** Unprocessed events | node | Reading from peers pauses */
+  queuedEvents: 2048,
+  /** Unprocessed frames | node | Reading from peers pauses */
+  queuedFrameBytes: 4 * 1024 * 1024,
+
+  // Relays
+  /** Reservations | relay | The subnet with most loses one, or the new one is rejected */
+  relayReservations: 64,
+  /** Reservations | subnet | Rejected */
+  relayReservationsPerSubnet: 8,
+  /** Reservation lifetime | reservation | Expires unless renewed */
+  relayReservationMs: 30 * 60_000,
+  /** Connection lifetime | connection | Closed */
+  relayConnectionMs: 2 * 60 * 60_000,
+  /** Traffic in both directions | connection | Closed */
+  relayConnectionBytes: 64 * 1024 * 1024,
+  /** Outgoing connections, including reservation requests | peer | Rejected */
+  relayConnectionsFrom: 8,
+  /** Incoming connections | peer | The subnet with most loses one, or the new one is rejected */
+  relayConnectionsTo: 64,
+  /** Outgoing connections | subnet | Rejected */
+  relayConnectionsPerSubnet: 64,
+  /** Unread data | direction of a connection | The sender is paused */
+  relayUnreadBytes: 128 * 1024,
+  /** Memory charged for a paused sender's stream windows | direction of a connection | Flow control blocks it */
+  relayPausedBytes: 1024 * 1024,
+  /** Buffered data | relay | The subnet with most loses its longest-lagging connection */
+  relayMemoryBytes: 128 * 1024 * 1024,
+  /** Requests | subnet | Rejected */
+  relayRequestRate: { perSecond: 2, atOnce: 32 },
+  /** Small writes forwarded individually | host | Coalesced */
+  relayPieceRate: { perSecond: 1000, atOnce: 1000 }
 } as const

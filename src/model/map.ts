@@ -1,6 +1,6 @@
 import { type Static, Type } from '@sinclair/typebox'
-import { COMMAND_LIMITS } from './command.ts'
 import { Choice, closed } from './files.ts'
+import { LIMITS } from './limits.ts'
 
 const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }))
@@ -27,7 +27,7 @@ export const MapParametersSchema = Type.Object(
     resume: Type.Optional(Choice(['ended', 'succeeded'])),
     image: Type.Optional(Type.String({ minLength: 1 })),
     trust: Type.Optional(Choice(['open', 'verified', 'private', 'local'])),
-    jobs: Type.Optional(Type.Integer({ minimum: 1, maximum: COMMAND_LIMITS.parallel })),
+    jobs: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
     timeoutS: Positive,
     cores: Positive,

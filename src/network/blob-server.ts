@@ -23,7 +23,7 @@ export const PROGRESS_MS = 30_000
 export const STREAM_IDLE_MS = 60_000
 
 /** Requests of one host. Each may take a tenth of a millisecond, whether it is granted or not. */
-const RATE = { perSecond: 3_000, atOnce: 10_000 } as const
+const RATE = LIMITS.blobRequestRate
 
 /** Whether a peer may fetch this content. */
 export type Authorize = (peer: string, sha256: string) => boolean | Promise<boolean>

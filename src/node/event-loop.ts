@@ -1,4 +1,5 @@
 import { asNightshiftError } from '../model/errors.ts'
+import { LIMITS } from '../model/limits.ts'
 import type { Store, Write } from '../model/services.ts'
 import type { Logger } from '../util/logger.ts'
 
@@ -10,9 +11,9 @@ const TURN_EVENTS = 512
  */
 const LONG_TURN = { events: 32, ms: 8 }
 /** Beyond so many events that wait, nothing more is read from peers until they were taken. */
-const MOST_WAITING = 2048
+const MOST_WAITING = LIMITS.queuedEvents
 /** The same for the frames that they came in, bytes: a single message can take megabytes. */
-const MOST_WAITING_BYTES = 4 * 1024 * 1024
+const MOST_WAITING_BYTES = LIMITS.queuedFrameBytes
 
 /** A write that takes longer waits for disk space or files, which may be for days. Milliseconds. */
 const HELD_UP_MS = 10_000

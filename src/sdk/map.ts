@@ -1,4 +1,5 @@
 import { resolve } from 'node:path'
+import { LIMITS } from '../model/limits.ts'
 import type { JobClient } from './client/jobs-api.ts'
 import { tryRealpath, tryStat } from '../fs/entries.ts'
 import { NightshiftError } from '../model/errors.ts'
@@ -46,7 +47,7 @@ export interface MapSummary {
   readonly results: readonly MapResult[]
 }
 
-const MAX_OUTPUT_BYTES = 64 * 1024 ** 2
+const MAX_OUTPUT_BYTES = LIMITS.sdkOutputBytes
 
 /** See `Nightshift.map`. */
 export async function map(client: JobClient, request: MapRequest): Promise<MapSummary> {

@@ -1,9 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { Limiter } from '../limits/limiter.ts'
 import { RateLimiter } from '../limits/rate.ts'
+import { LIMITS } from '../model/limits.ts'
 
 /** Of one host, bytes. A megabyte of the worst JSON takes a quarter of a second; honest documents have kilobytes. */
-const RATE = { perSecond: 256 * 1024, atOnce: 8 * 1024 * 1024 } as const
+const RATE = LIMITS.documentByteRate
 /** What it takes to fetch and store a document, however short it is. */
 const EACH_BYTES = 2048
 

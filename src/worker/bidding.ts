@@ -5,6 +5,7 @@ import { priceTooHigh, ROUND_MS } from '../market/auction.ts'
 import { equalShares } from '../market/fair-share.ts'
 import { priceFor } from '../market/pricing.ts'
 import { formatByc } from '../model/bytechip.ts'
+import { LIMITS } from '../model/limits.ts'
 import { OWNER_CODES, reason, type Reason } from '../model/reasons.ts'
 import type { Announce, Lease, Message } from '../protocol/control.ts'
 import { rememberAuction } from './auction-history.ts'
@@ -132,9 +133,9 @@ const BID_TTL_MS = 60_000
 /** Leases hold to a bid for longer: the coordinator counts from when it came, and may have another round open. */
 const HONOURED_MS = 2 * BID_TTL_MS
 /** Bids remembered for each connected coordinator, one for a job. */
-export const MOST_BIDS = 1000
+export const MOST_BIDS = LIMITS.bidsPerCoordinator
 /** The same for all but the owner's together. Each can take 3 KiB, and hundreds of strangers can be connected. */
-const MOST_BIDS_IN_ALL = 16 * MOST_BIDS
+const MOST_BIDS_IN_ALL = LIMITS.bids
 /** Leases that wait here for each slot at most. The worker declines more. */
 export const MAX_QUEUED_PER_SLOT = 128
 

@@ -139,13 +139,13 @@ function roomFor(state: WorkerState, coordinator: string): number {
  * Finished results that are kept for one coordinator, or for all strangers of one host. Its credit is no bound: a
  * million tasks of a millisecond cost less than an hour of one core, and each is in memory for a day.
  */
-const MOST_KEPT = 8192
+const MOST_KEPT = LIMITS.keptResults
 /** The same for all: there is no telling apart the hosts of those that come through a relay. */
 const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
 /** Hosts share the room of so many full queues: leases that wait behind a long task stay when their host has left. */
 const FULL_QUEUES = 4
 /** Keys and members of one host that have work here. They cost it nothing, and each is looked at for every message. */
-const MOST_USERS = 32
+const MOST_USERS = LIMITS.unpaidUsers
 /** The same for a key that has paid: those that never do must not keep it out, where they come through its relay. */
 const MOST_USERS_IF_PAID = 3 * MOST_USERS
 
@@ -250,7 +250,7 @@ function newLeaseProblem(
 }
 
 /** Of one host. It has two full queues more at once: a job that ends takes all its leases back. */
-const UNRUN = { perSecond: 25, atOnce: 512 } as const
+const UNRUN = LIMITS.unusedLeaseRate
 
 /**
  * Counts a lease as one that never runs, until it has. To ask for its content and to clear up takes the node itself as

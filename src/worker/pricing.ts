@@ -1,4 +1,5 @@
 import { formatByc } from '../model/bytechip.ts'
+import { LIMITS } from '../model/limits.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { Announce } from '../protocol/control.ts'
@@ -54,7 +55,7 @@ export const MOST_ASKED_FOR_ONE = MOST_ASKED - 1
 /** Announcements of one of these that wait. */
 export const MOST_WAITING = 8
 /** Announcements of the strangers of one host: they pay nothing for a script, and no cap of the owner holds it. */
-export const ASKED_BY_HOST = { perSecond: 5, atOnce: 100 } as const
+export const ASKED_BY_HOST = LIMITS.priceScriptRate
 const REMEMBERED_HOSTS = 4096
 
 /** An announcement whose price the owner's price script says. */

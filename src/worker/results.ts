@@ -1,6 +1,7 @@
 import { recordOf } from '../billing/worker/accounts.ts'
 import { payFor, unpaidFor } from '../market/pricing.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { LIMITS } from '../model/limits.ts'
 import { reason } from '../model/reasons.ts'
 import type { Usage } from '../model/task.ts'
 import { refToWire } from '../protocol/codec.ts'
@@ -181,7 +182,7 @@ function commitmentOf(self: string, { id, outcome }: FinishedAttempt): Uint8Arra
 /**
  * A result is shown no more often, as each time costs a signature. A coordinator that hears nothing gives up earlier.
  */
-const MOST_SHOWN = 100
+const MOST_SHOWN = LIMITS.resultReveals
 
 /**
  * A result rests so long before it is shown again, milliseconds for each file in its message: requests are short, and

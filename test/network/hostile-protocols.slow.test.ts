@@ -5,7 +5,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { base58btc } from 'multiformats/bases/base58'
 import * as varint from 'uint8-varint'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { RELAY_LIMITS } from '../../src/network/libp2p/relay-server.ts'
+import { LIMITS } from '../../src/model/limits.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
@@ -207,7 +207,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
   ])('as its relay, with %s in an address when it renews the reservation', async (_, address) => {
     const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
     const peer = await rawPeer()
-    const limits = vi.spyOn(RELAY_LIMITS as { reservationMs: number }, 'reservationMs', 'get').mockReturnValue(1200)
+    const limits = vi.spyOn(LIMITS as { relayReservationMs: number }, 'relayReservationMs', 'get').mockReturnValue(1200)
     onTestFinished(() => limits.mockRestore())
     let asked = 0
     await peer.node.handle('/libp2p/circuit/relay/0.2.0/hop', stream => {

@@ -2,7 +2,7 @@ import { RELAY_V2_HOP_CODEC, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v
 import type { Connection, MessageStream, Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { RELAY_LIMITS } from '../../src/network/libp2p/relay-server.ts'
+import { LIMITS } from '../../src/model/limits.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
@@ -117,7 +117,7 @@ describe('a stranger that serves as a relay', () => {
 
 describe('a place at a relay', () => {
   it('is renewed, also after a refusal, and given up when it has run out', async () => {
-    const limits = vi.spyOn(RELAY_LIMITS as { reservationMs: number }, 'reservationMs', 'get').mockReturnValue(1500)
+    const limits = vi.spyOn(LIMITS as { relayReservationMs: number }, 'relayReservationMs', 'get').mockReturnValue(1500)
     onTestFinished(() => limits.mockRestore())
     const peer = await rawPeer()
     const hadPlace: boolean[] = []

@@ -3,13 +3,13 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Dice } from '../../src/cluster/chaos/dice.ts'
 import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { LIMITS } from '../../src/model/limits.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { TOLD } from '../../src/network/libp2p/dial-queue.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { answerQuestions } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
-import { RELAY_LIMITS } from '../../src/network/libp2p/relay-server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
@@ -146,7 +146,7 @@ describe('strangers that a node dials through a relay', () => {
   })
 
   it('leave it questions that the relay answers', () => {
-    const [policy, relay] = [new DialPolicy(false), new HostRates(RELAY_LIMITS.asked).of('11.22.33.1', 0)]
+    const [policy, relay] = [new DialPolicy(false), new HostRates(LIMITS.relayRequestRate).of('11.22.33.1', 0)]
     const address = multiaddr(
       '/ip4/11.22.33.44/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit'
     )

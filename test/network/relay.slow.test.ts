@@ -5,11 +5,11 @@ import type { PeerId, Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { LIMITS } from '../../src/model/limits.ts'
 import { carriesConnection } from '../../src/network/libp2p/openings.ts'
 import { answerQuestions } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { RelayKeeper } from '../../src/network/reach/relay.ts'
-import { RELAY_LIMITS } from '../../src/network/libp2p/relay-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -212,9 +212,9 @@ describe('a relay', () => {
   it('ends connections of the site that takes most when those of all take too much memory', async () => {
     const relay = await rawPeer({ serveRelay: true })
     const address = String(relay.node.getMultiaddrs()[0])
-    const limits = vi.spyOn(RELAY_LIMITS as { memoryBytes: number }, 'memoryBytes', 'get')
+    const limits = vi.spyOn(LIMITS as { relayMemoryBytes: number }, 'relayMemoryBytes', 'get')
     onTestFinished(() => limits.mockRestore())
-    limits.mockReturnValue(3 * RELAY_LIMITS.waitingBytes)
+    limits.mockReturnValue(3 * LIMITS.relayPausedBytes)
     const [modest, greedy, reader] = [await rawPeer(), await rawPeer(), await deafPeer(address)]
     const streams: Stream[] = []
     for (const sender of [modest, greedy, greedy, greedy, greedy]) {

@@ -1,10 +1,10 @@
 import type { Connection } from '@libp2p/interface'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { LIMITS } from '../../src/model/limits.ts'
 import type { BlobStore } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
-import { UNREAD } from '../../src/network/limits/unread-bytes.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { carrier, frameHead } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
@@ -29,7 +29,7 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   ['a frame that never ends', sendHalfFrame],
   ['questions that wait', sendQuestions]
 ])('strangers have one budget for what is not read yet, and the one that takes most goes: %s', async (_, send) => {
-  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(700 * KIB)
+  const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
   const [modest, greedy, named] = [await rawPeer(), await rawPeer(), await rawPeer()]
   const a = await startNode({
@@ -48,7 +48,7 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
 })
 
 it('content that waits for a busy disk is within that budget once its share has shrunk', async () => {
-  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(700 * KIB)
+  const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
   const worker = await startNode({ profile: 'open' })
   const stranger = await startNode({ role: 'coordinator', peers: [worker.address] })
@@ -68,7 +68,7 @@ it('content that waits for a busy disk is within that budget once its share has 
 
 // a coordinator shows its addresses at the relays of strangers as ways to join it
 it('the relay in an address that the owner named is within that budget', async () => {
-  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(500 * KIB)
+  const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(500 * KIB)
   onTestFinished(() => limit.mockRestore())
   const [relay, far] = [await rawPeer(), await rawPeer()]
   const away = `/ip4/127.0.0.1/tcp/1/p2p/${relay.peerId}/p2p-circuit/p2p/${far.peerId}`

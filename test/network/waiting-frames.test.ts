@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { UNREAD } from '../../src/network/limits/unread-bytes.ts'
+import { LIMITS } from '../../src/model/limits.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import type { ReceivedFrame } from '../../src/protocol/transport.ts'
@@ -54,7 +54,7 @@ it('of the strangers of a host one long frame at a time waits for a busy node, a
 })
 
 it('the long frames behind that one count as unread', async () => {
-  const limit = vi.spyOn(UNREAD as { mostBytes: number }, 'mostBytes', 'get').mockReturnValue(1.5 * LONG_BYTES)
+  const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(1.5 * LONG_BYTES)
   onTestFinished(() => limit.mockRestore())
   const downs: string[] = []
   const node = await nodeWith(async () => await new Promise(() => undefined), downs)

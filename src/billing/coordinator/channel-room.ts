@@ -1,3 +1,4 @@
+import { LIMITS } from '../../model/limits.ts'
 import { peerAccount } from '../ledger/accounts.ts'
 import { BASE_CREDIT, coversOf, type PayerChannel } from '../ledger/payment-channel.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
@@ -8,7 +9,6 @@ import type { Turn } from '../../coordinator/turn.ts'
 // can take a new key for every few results, and a member can give it any number of chunks. So the keys of a host share
 // some room, which comes back slowly.
 
-const ROOM_BYTES = 32 * 1024 * 1024
 /** The time in which a byte of it comes back, milliseconds: about 8 MiB a day. */
 const MS_PER_BYTE = 10
 /** What a key, a receipt, and a result in it take, roughly. */
@@ -37,6 +37,6 @@ const NO_ROOM = reason(
 /** Why a worker gets no work for now. Keys that have earned much cannot be many, and do not wait for the others. */
 export function noRoomForChannel(state: CoordinatorState, worker: WorkerView, now: number): Reason | undefined {
   const until = worker.network === undefined ? 0 : (state.channelsUntil.get(worker.network) ?? 0)
-  if (until - now <= ROOM_BYTES * MS_PER_BYTE) return undefined
+  if (until - now <= LIMITS.receiptBytes * MS_PER_BYTE) return undefined
   return state.ledger.account(peerAccount(worker.peer)).creditsPosted < BASE_CREDIT ? NO_ROOM : undefined
 }

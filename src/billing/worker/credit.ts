@@ -1,5 +1,6 @@
 import { withBigints } from '../../kernel/collection.ts'
 import { stored } from '../../kernel/stored.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { coordinatorPolicy } from '../../worker/coordinator-policy.ts'
 import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
 import { type AgreedPay, payFor } from '../../market/pricing.ts'
@@ -131,7 +132,7 @@ export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigin
 }
 
 /** New coordinators that are remembered while they are away: their keys cost nothing. */
-const MOST_REMEMBERED = 1000
+const MOST_REMEMBERED = LIMITS.newCoordinators
 /** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
 const COVERS_AS_ONE = 128
 

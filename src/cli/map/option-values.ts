@@ -1,7 +1,8 @@
 import { InvalidArgumentError } from 'commander'
+import { LIMITS } from '../../model/limits.ts'
 
 /** The most commands that run at once. */
-const MAX_JOBS = 512
+const MAX_JOBS = LIMITS.parallelCommands
 /** What `-j0`, "as many as possible", stands for. */
 const UNLIMITED_JOBS = 256
 

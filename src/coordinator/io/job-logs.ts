@@ -6,9 +6,6 @@ import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { whileOwn } from '../../fs/same-owners.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
-/** Longest log of a job, with what is kept beside each text; later lines are dropped. */
-const JOB_LOG_CHARS = 256 * 1024 * 1024
-
 export interface LogLine {
   readonly chunk: number
   readonly epoch: number
@@ -44,7 +41,7 @@ export class JobLogs {
   constructor(
     dir: string,
     onError: (error: unknown) => void,
-    mostChars = JOB_LOG_CHARS,
+    mostChars = LIMITS.jobLogChars,
     reserve = new DiskReserve(dir)
   ) {
     this.#dir = whileOwn(dir)

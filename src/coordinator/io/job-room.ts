@@ -1,16 +1,17 @@
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** Input files and chunks in all jobs of one user but the owner. They are in memory until a job is done. */
-const MOST = 2_000_000
+const MOST = LIMITS.memberFilesAndChunks
 
 /** What one of them takes, bytes. */
 const PART_BYTES = 300
 
 /** Memory for the files and chunks of all users but the owner, and as much again for the rest of their jobs, bytes. */
-export const SHARED_BYTES = HEAP_BYTES / 3
+export const SHARED_BYTES = HEAP_BYTES * LIMITS.memberHeapShare
 /** What each may have whatever the others take, so that small jobs always run. */
 const LEAST_BYTES = 4 * 1024 * 1024
 

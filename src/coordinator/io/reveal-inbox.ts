@@ -34,7 +34,7 @@ const LISTS_OF_ONE = 1
 const LISTS_OF_ALL = 4
 
 /** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
-const MOST_UNDECIDED_FILES = 2_000_000
+const MOST_UNDECIDED_FILES = LIMITS.unverifiedFiles
 /**
  * A host may have so many in short lists even then, and named workers together in any. Not more: each can have
  * thousands of results of each job.
@@ -200,10 +200,8 @@ function carriesContent(reveal: Reveal): boolean {
   return reveal.files.some(file => file.content !== undefined && file.content.inline.length > 0)
 }
 
-/** A list of result files that travels as a blob, bytes. */
-const MOST_BYTES = 64 * 1024 * 1024
 /** Of the lists of one host that wait on the disk for their turn. They stay when their keys have left. */
-const MOST_WAITING_BYTES = 16 * MOST_BYTES
+const MOST_WAITING_BYTES = LIMITS.queuedResultListBytes
 /** It is a record of the database for each worker that showed it, and several lists are written at a time. */
 const LIST_COPIES = 16
 /** It must be here so soon after its result was shown. */
@@ -246,10 +244,10 @@ class ResultLists {
    * could not be had
    */
   async fetch({ peer, host, attempt }: Shown, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
-    if (ref.size > MOST_BYTES)
+    if (ref.size > LIMITS.resultListBytes)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
-        `a list of result files of ${ref.size} bytes is over the limit of ${MOST_BYTES}`
+        `a list of result files of ${ref.size} bytes is over the limit of ${LIMITS.resultListBytes}`
       )
     const { state, blobs, locks, transport, reserve, random } = this.#io
     await reserve.admit(LIST_COPIES * ref.size)

@@ -1,3 +1,4 @@
+import { LIMITS } from '../../model/limits.ts'
 import { attemptsIn } from '../attempt.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -7,7 +8,7 @@ import { isNamed } from '../../verification/trust.ts'
 // To fail costs a stranger nothing, and the coordinator runs such chunks one at a time, if at all.
 
 /** Of one host. Users count apart, as the app of one can make all hosts fail. */
-const MOST = { inJob: 512, forUser: 4096 } as const
+const MOST = { inJob: LIMITS.fruitlessAttemptsPerJob, forUser: LIMITS.fruitlessAttemptsPerUser } as const
 const LEFT_OVER = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
 /** Stands for a host that is not known, or not any more: its attempts count for all. */
 const ANY = ''

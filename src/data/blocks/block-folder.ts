@@ -5,6 +5,7 @@ import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
@@ -129,7 +130,7 @@ async function isFolder(path: string): Promise<boolean> {
 }
 
 /** Limits of a block's app folder. */
-export const BUNDLE_LIMITS = { files: 10_000, bytes: 512 * 1024 * 1024 } as const
+export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } as const
 
 const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])
 

@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 import { Breaks } from '../../util/breaks.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
@@ -30,7 +31,7 @@ export interface Bucket {
 export type BucketRefusal = readonly [why: string, remedy: string]
 
 /** Most files of one input, and characters in their whole names and their versions. */
-const MAX_FILES = 100_000
+const MAX_FILES = LIMITS.inputFiles
 const MAX_CHARS = 32 * 1024 * 1024
 /** A list with more than this part of either is long. */
 const LONG_SHARE = 0.05

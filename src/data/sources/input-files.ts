@@ -5,6 +5,7 @@ import { addAbortSignal, type Readable } from 'node:stream'
 import type { ByteRange, SourceFile } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
 import { type FolderFile, folderFiles } from '../../fs/folder-files.ts'
@@ -97,7 +98,6 @@ async function* readCopy(
   }
 }
 
-const MAX_FILES = 100_000
 /** What file managers leave in folders. It is not data, and an app would fail on it. */
 const LEFT_BY_SYSTEMS: ReadonlySet<string> = new Set(['.DS_Store', 'Thumbs.db', 'desktop.ini'])
 
@@ -108,9 +108,9 @@ async function listFiles(path: string): Promise<SourceFile[]> {
     await access(path, constants.R_OK)
     return [sourceFile({ path: checkRelativePath(basename(await realpath(path))), hostPath: path, size: info.size })]
   }
-  const files = await folderFiles(path, { ignored: LEFT_BY_SYSTEMS, most: MAX_FILES })
+  const files = await folderFiles(path, { ignored: LEFT_BY_SYSTEMS, most: LIMITS.inputFiles })
   if (files.length === 0) throw new Error('the folder holds no file')
-  if (files.length > MAX_FILES) throw new Error(`it holds more than ${MAX_FILES} files`)
+  if (files.length > LIMITS.inputFiles) throw new Error(`it holds more than ${LIMITS.inputFiles} files`)
   return files.map(sourceFile)
 }
 

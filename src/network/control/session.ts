@@ -306,8 +306,6 @@ function helloOf({ messages }: ReceivedFrame): Hello {
   return theirs
 }
 
-const BACKLOG_BYTES = 64 * 1024 * 1024
-
 /** The memory of unsent messages to all strangers together: each may read just enough not to count as stalled. */
 export class Backlogs {
   readonly #memory = new Limiter<ControlSession>()
@@ -315,7 +313,7 @@ export class Backlogs {
   /** Notes what waits for a peer. When all together is too much, the sessions end that are behind longest. */
   set(session: ControlSession, bytes: number): void {
     this.#memory.hold(session, undefined, bytes)
-    for (const slowest of this.#memory.evict(BACKLOG_BYTES, 'oldest'))
+    for (const slowest of this.#memory.evict(LIMITS.unsentBytes, 'oldest'))
       slowest.end(new PeerFault('DEADLINE_PASSED', 'the peer reads too slowly, and others need the memory'))
   }
 }
@@ -323,7 +321,7 @@ export class Backlogs {
 /** Messages per second; a frame counts as twenty, and its bytes count too. */
 const RATE = { perSecond: 100_000, atOnce: 200_000 } as const
 /** Those of all strangers of one host. Each may take tens of microseconds. */
-export const STRANGERS_RATE = { perSecond: 5_000, atOnce: 50_000 } as const
+export const STRANGERS_RATE = LIMITS.untrustedMessageRate
 const FRAME_WEIGHT = 20
 const BYTES_PER_MESSAGE = 700
 /** The time to decode a frame counts as messages too, but no more than its size explains: the machine may be busy. */

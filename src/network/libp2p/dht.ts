@@ -8,6 +8,7 @@ import {
 } from '@libp2p/interface'
 import { type KadDHT, kadDHT, type KadDHTComponents, removePrivateAddressesMapper } from '@libp2p/kad-dht'
 import type { Datastore, Pair, Query } from 'interface-datastore'
+import { LIMITS } from '../../model/limits.ts'
 import { DHT_PROTOCOL, isListed } from './identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { isOfKey } from './library-bounds.ts'
@@ -55,7 +56,7 @@ const FOLLOWED = { peers: 16, addresses: 8, ofProvider: 32 } as const
  * Peers in the answers of one host; the rest is left out. Each takes milliseconds to store and to dial, and a stranger
  * can have a worker search every second. An honest answer has 41 at most.
  */
-const NAMED = { perSecond: 10, atOnce: 128 } as const
+const NAMED = LIMITS.dhtPeerRate
 /** So many bytes count as one more: all addresses are read, also those left out. Far over the rate, none are. */
 const LONG_ANSWER = { bytes: 4096, overMs: 1000 } as const
 /** Honest ones are hashes. */
@@ -63,7 +64,7 @@ const KEY_BYTES = 64
 /** peers in one answer that can do something */
 const MOST_PROVIDERS = 32
 /** Questions of the nodes of one host. A node that starts asks a few dozen, and then one now and then. */
-const QUESTIONS = { perSecond: 5, atOnce: 200 } as const
+const QUESTIONS = LIMITS.dhtQueryRate
 /**
  * An answer counts as one more question for each of these times: strangers can have thousands of addresses in it. There
  * is a limit, as the machine may be busy.

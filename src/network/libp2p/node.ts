@@ -1,4 +1,5 @@
 import { TokenBucket } from '../../limits/rate.ts'
+import { LIMITS } from '../../model/limits.ts'
 import './polyfill.ts'
 import type { Server } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -11,7 +12,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Logger } from '../../util/logger.ts'
 import { hasSpareFiles } from '../../util/open-files.ts'
-import { HANDSHAKES, shareHandshakes } from '../limits/connection-places.ts'
+import { shareHandshakes } from '../limits/connection-places.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
 import { dialToldApart, isToldDial } from './dial-queue.ts'
 import { dialWithTicket, guardEntrance, Tickets } from './entrance.ts'
@@ -35,7 +36,7 @@ import type { Traffic } from './traffic.ts'
 const KEPT_PEERS = 4096
 const REFUSAL_MS = 100
 /** Connections of a host. Each costs some milliseconds before it is known who is at its other end. */
-const DIALS = { perSecond: 10, atOnce: 10 } as const
+const DIALS = LIMITS.inboundConnectionRate
 
 /** `local`: many nodes on one machine; `open`: strangers, with limits per address. */
 export type Profile = 'local' | 'open'
@@ -116,7 +117,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionManager: {
       // more than all places of connection-places.ts together: beyond it libp2p refuses the owner's machines too
       maxConnections: 3000,
-      maxIncomingPendingConnections: HANDSHAKES.most,
+      maxIncomingPendingConnections: LIMITS.handshakes,
       inboundConnectionThreshold: Infinity,
       inboundUpgradeTimeout: local ? 10_000 : 3000,
       dialTimeout: 10_000,

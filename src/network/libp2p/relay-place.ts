@@ -4,10 +4,10 @@ import type { ConnectionManager } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 // the package does not export this file
 import { HopMessage, Status } from '../../../node_modules/@libp2p/circuit-relay-v2/dist/src/pb/index.js'
+import { LIMITS } from '../../model/limits.ts'
 import { deadline } from '../../util/deadline.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import { finish, framed, StreamReader, toError, write } from '../stream-io.ts'
-import { RELAY_LIMITS } from './relay-server.ts'
 
 const ANSWER = { ms: 5000, bytes: 16 * 1024 } as const
 /** Within the time of a reservation, so that a relay may be busy now and then. */
@@ -60,7 +60,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
           if (Date.now() >= (this.held?.expires ?? 0)) this.#end()
         })
       }
-      if (this.held !== undefined) this.#timer = setInterval(renew, RELAY_LIMITS.reservationMs / RENEWALS).unref()
+      if (this.held !== undefined) this.#timer = setInterval(renew, LIMITS.relayReservationMs / RENEWALS).unref()
     } catch (error) {
       this.#end()
       throw error
@@ -86,7 +86,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
     if (connection.status !== 'open') throw new Error('the relay is gone')
     if (addresses.length === 0) throw new Error('the relay names no address')
     if (this.held === undefined) connection.addEventListener('close', this.#end)
-    this.held = { connection, expires: Date.now() + RELAY_LIMITS.reservationMs }
+    this.held = { connection, expires: Date.now() + LIMITS.relayReservationMs }
     this.#addresses = addresses
     this.safeDispatchEvent('listening')
   }

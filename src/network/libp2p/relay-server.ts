@@ -7,6 +7,7 @@ import {
 import type { Connection, PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { Limiter } from '../../limits/limiter.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
@@ -15,40 +16,14 @@ import { isOfKey } from './library-bounds.ts'
 import { carriesConnection } from './openings.ts'
 import { pace, toError } from '../stream-io.ts'
 
-/** Limits of a node that serves as a relay. */
-export const RELAY_LIMITS = {
-  reservations: 64,
-  /** of nodes that share a public address */
-  reservationsPerHost: 8,
-  reservationMs: 30 * 60_000,
-  connectionMs: 2 * 60 * 60_000,
-  /** in both directions */
-  connectionBytes: 64 * 1024 * 1024,
-  /** of one end, that the other has not read */
-  unreadBytes: 128 * 1024,
-  /** what an end may take once it has to wait: the windows of both streams, which may come in small pieces */
-  waitingBytes: 1024 * 1024,
-  /** of all relayed connections together */
-  memoryBytes: 128 * 1024 * 1024,
-  /** relayed connections at a time from one peer, and to one peer. Its question for a place counts as one from it */
-  connectionsFrom: 8,
-  connectionsTo: 64,
-  /** from nodes that share a public address: a host has more keys here than those that it dials with */
-  connectionsPerHost: 64,
-  /** questions of nodes that share a public address: a node takes ten relayed connections a second */
-  asked: { perSecond: 2, atOnce: 32 },
-  /** short pieces of one host that are passed on by themselves; more are joined */
-  pieces: { perSecond: 1000, atOnce: 1000 }
-} as const
-
 const makeRelayServer = circuitRelayServer({
-  maxInboundHopStreams: RELAY_LIMITS.connectionsFrom,
-  maxOutboundStopStreams: RELAY_LIMITS.connectionsTo,
+  maxInboundHopStreams: LIMITS.relayConnectionsFrom,
+  maxOutboundStopStreams: LIMITS.relayConnectionsTo,
   reservations: {
-    maxReservations: RELAY_LIMITS.reservations,
-    reservationTtl: RELAY_LIMITS.reservationMs,
-    defaultDurationLimit: RELAY_LIMITS.connectionMs,
-    defaultDataLimit: BigInt(RELAY_LIMITS.connectionBytes)
+    maxReservations: LIMITS.relayReservations,
+    reservationTtl: LIMITS.relayReservationMs,
+    defaultDurationLimit: LIMITS.relayConnectionMs,
+    defaultDataLimit: BigInt(LIMITS.relayConnectionBytes)
   }
 })
 
@@ -63,7 +38,7 @@ interface RelayServer {
   readonly stopHop: (to: { readonly connection: Connection }, options: unknown) => Promise<Stream | undefined>
 }
 
-/** Serves as a relay for nodes that cannot be dialled, within `RELAY_LIMITS`. */
+/** Serves as a relay for nodes that cannot be dialled, within the relay limits. */
 export function relayServer(components: CircuitRelayServerComponents): CircuitRelayService {
   const server = makeRelayServer(components) as CircuitRelayService & RelayServer
   // the one of the class, which can be called for another object
@@ -75,10 +50,10 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const others = [...server.reservations].flatMap(([other, { addr }]) =>
       other.equals(peer) ? [] : { host: publicNetwork(addr), one: other }
     )
-    if (host !== undefined && others.filter(other => other.host === host).length >= RELAY_LIMITS.reservationsPerHost)
+    if (host !== undefined && others.filter(other => other.host === host).length >= LIMITS.relayReservationsPerSubnet)
       return { status: 'RESERVATION_REFUSED' }
     // else eight hosts could keep all others from this relay
-    const last = others.length >= RELAY_LIMITS.reservations ? givingWayTo(host, others) : undefined
+    const last = others.length >= LIMITS.relayReservations ? givingWayTo(host, others) : undefined
     if (last !== undefined) {
       server.reservationStore.removeReservation(last)
       // that is how it learns of it
@@ -92,12 +67,12 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   }
   const get = server.reservationStore.get.bind(server.reservationStore)
   server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
-  const [asked, pieces] = [new HostRates(RELAY_LIMITS.asked), new HostRates(RELAY_LIMITS.pieces)]
+  const [asked, pieces] = [new HostRates(LIMITS.relayRequestRate), new HostRates(LIMITS.relayPieceRate)]
   const memory = new Limiter<Stream>()
   const setBuffered = (site: string, reader: Stream, bytes: number): void => {
     memory.hold(reader, site, bytes)
     if (bytes === 0) return
-    for (const slowest of memory.evict(RELAY_LIMITS.memoryBytes, 'oldest'))
+    for (const slowest of memory.evict(LIMITS.relayMemoryBytes, 'oldest'))
       slowest.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
   }
   /** the site that asked for each stream to a node */
@@ -115,12 +90,12 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
     const over = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (to, options) => {
-      if (host !== undefined && hopsOf(components, host) > RELAY_LIMITS.connectionsPerHost) return undefined
+      if (host !== undefined && hopsOf(components, host) > LIMITS.relayConnectionsPerSubnet) return undefined
       const onward = reservedOn(to.connection)
       const site = host ?? connection.remotePeer.toString()
       const taken = onward.streams.flatMap(one => (askedBy.has(one) ? { host: askedBy.get(one), one } : []))
       // else one host could keep even the machines of its owner from a node
-      if (taken.length >= RELAY_LIMITS.connectionsTo)
+      if (taken.length >= LIMITS.relayConnectionsTo)
         givingWayTo(site, taken)?.abort(new Error('other hosts have fewer connections to this node'))
       const other = await server.stopHop({ ...to, connection: onward }, options)
       if (other === undefined) return undefined
@@ -166,7 +141,7 @@ function timeReservations({ reservations, reservationStore: store }: CircuitRela
     const reservation = reservations.get(peer)
     if (isNew && reservation !== undefined) {
       reservation.signal.clear()
-      const { signal, progress, close } = new Watchdog(RELAY_LIMITS.reservationMs, () => new Error('it has ended'))
+      const { signal, progress, close } = new Watchdog(LIMITS.relayReservationMs, () => new Error('it has ended'))
       signal.addEventListener('abort', () => remove(peer))
       expectManyListeners(signal)
       reservation.signal = Object.assign(signal, { reset: progress, clear: close })
@@ -220,7 +195,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
   let waiting = 0
   const report = (): void => {
     if (to.status !== 'open') onMemory(0)
-    else onMemory(waiting > RELAY_LIMITS.unreadBytes ? RELAY_LIMITS.waitingBytes : Math.max(0, waiting))
+    else onMemory(waiting > LIMITS.relayUnreadBytes ? LIMITS.relayPausedBytes : Math.max(0, waiting))
   }
   to.addEventListener('close', ({ error }) => {
     onMemory(0)
@@ -230,13 +205,13 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
   const adjust = (): void => {
     pace(
       from,
-      () => waiting > RELAY_LIMITS.unreadBytes,
+      () => waiting > LIMITS.relayUnreadBytes,
       error => from.abort(error)
     )
   }
   const count = ({ data }: StreamMessageEvent): void => {
     waiting += memoryOf(data)
-    if (waiting > RELAY_LIMITS.unreadBytes) adjust()
+    if (waiting > LIMITS.relayUnreadBytes) adjust()
     report()
   }
   // what comes before somebody listens is kept by the stream: so this listener must not be the first

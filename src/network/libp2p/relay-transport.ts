@@ -1,10 +1,10 @@
 import { circuitRelayTransport, type CircuitRelayTransportComponents } from '@libp2p/circuit-relay-v2'
 import type { Connection, PeerId, StreamHandler, Transport } from '@libp2p/interface'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { LIMITS } from '../../model/limits.ts'
 import { isRelayed } from '../addresses.ts'
 import { isToldDial } from './dial-queue.ts'
 import { type OnNotRenewed, RelayPlace } from './relay-place.ts'
-import { RELAY_LIMITS } from './relay-server.ts'
 
 export function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
@@ -37,7 +37,7 @@ export class RelayTransport {
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
     // `RelayKeeper` chooses relays. libp2p would remember for good each key that says it is one
     const transport = circuitRelayTransport({
-      maxInboundStopStreams: RELAY_LIMITS.connectionsTo,
+      maxInboundStopStreams: LIMITS.relayConnectionsTo,
       discoveryFilter: { has: () => true, add: nothing, remove: nothing }
     })(components) as Transport & WithReservations
     transport.reservationStore.hasReservation = peer => this.reservationEnd(peer.toString()) !== undefined
@@ -75,7 +75,7 @@ export class RelayTransport {
 
   /** Strangers get half of what a relay gives this node: else it would lose its place there, or its coordinator. */
   async #asStranger(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
-    if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= RELAY_LIMITS.connectionsFrom / 2)
+    if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= LIMITS.relayConnectionsFrom / 2)
       throw new Error('enough strangers are connected through its relay')
     const one = { relay }
     const end = (): void => void this.#ofStrangers.delete(one)

@@ -1,24 +1,24 @@
 import type { Connection, Libp2p, Upgrader } from '@libp2p/interface'
 import { Limiter } from '../../limits/limiter.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock } from '../../model/services.ts'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
 import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rates.ts'
 
 /** Strangers of all hosts that may be connected. */
-const STRANGERS = 300
+const STRANGERS = LIMITS.untrustedConnections
 /**
  * Peers that this node has dealings with, from one site and in all. Those beyond count as strangers: a host can have
  * dealings under any number of keys.
  */
-const KNOWN_PER_SITE = 128
-const KNOWN = 600
+const KNOWN_PER_SITE = LIMITS.knownConnectionsPerSubnet
 /** Strangers that come through one relay: nothing is known of their hosts. A relay has 64 places for a node. */
-const STRANGERS_BY_RELAY = 40
+const STRANGERS_BY_RELAY = LIMITS.connectionsPerRelay
 /** Strangers that this node has dialled, as the DHT does with all that it hears of. libp2p never hangs up on them. */
-const DIALLED_STRANGERS = 64
+const DIALLED_STRANGERS = LIMITS.discoveryConnections
 /** Time to say Hello. A node does so on every connection that it opens, also on those for the DHT and for relays. */
-const HELLO_MS = 15_000
+const HELLO_MS = LIMITS.helloTimeoutMs
 const WARN_EVERY_MS = 60_000
 
 interface PlacesInit {
@@ -121,7 +121,7 @@ export class ConnectionPlaces {
       // undefined where many seem to have one address
       const site = publicNetwork(remoteAddr)
       const ofSite = site === undefined ? 0 : (known.get(site) ?? 0)
-      if (ofSite >= KNOWN_PER_SITE || all >= KNOWN) return true
+      if (ofSite >= KNOWN_PER_SITE || all >= LIMITS.knownConnections) return true
       known.set(site, ofSite + 1)
       all++
       return false
@@ -175,9 +175,6 @@ function* tooMany(strangers: readonly Connection[], newest: Connection): Generat
   }
 }
 
-/** Connections that have come and not said yet whose they are. A host can have thirty that say nothing. */
-export const HANDSHAKES = { most: 1000, crowded: 500, ofSiteThen: 2 } as const
-
 /**
  * Keeps half of the places for handshakes for sites that have few. Else three dozen hosts could take them all, and keep
  * even the machines of the owner out.
@@ -194,5 +191,6 @@ export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (ho
       release?.()
     }
   }
-  return host => handshakes.total < HANDSHAKES.crowded || handshakes.used(siteOf(host)) < HANDSHAKES.ofSiteThen
+  return host =>
+    handshakes.total < LIMITS.unrestrictedHandshakes || handshakes.used(siteOf(host)) < LIMITS.handshakesPerSubnet
 }

@@ -2,6 +2,7 @@ import { networkInterfaces } from 'node:os'
 import type { MultiaddrResolver } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { dnsaddrResolver } from 'libp2p'
+import { LIMITS } from '../../model/limits.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
@@ -11,9 +12,9 @@ const REMEMBERED = 1024
 /** Addresses of one peer. For each the system is asked for those of this machine. */
 const LOOKED_AT = 32
 /** Dials of one host. A single answer of the DHT can name thousands of its ports. */
-const DIALS = { perSecond: 2, atOnce: 64 } as const
+const DIALS = LIMITS.dialRate
 /** Through a relay: half of what that answers. The rest is for this node's place there, and what its owner named. */
-const RELAYED_DIALS = { perSecond: 1, atOnce: 16 } as const
+const RELAYED_DIALS = LIMITS.relayedDialRate
 
 /**
  * Decides which addresses may be dialled. Strangers publish addresses, in the DHT and in lists of peers, and must not

@@ -1,15 +1,16 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { type RateLimit, TokenBucket } from '../../limits/rate.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { Breaks } from '../../util/breaks.ts'
 import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from '../addresses.ts'
 
 /** Connections that others may open: one key, and the strangers of one host. */
-export const PER_KEY = 2
-export const STRANGERS_PER_HOST = 16
+export const PER_KEY = LIMITS.connectionsPerPeer
+export const STRANGERS_PER_HOST = LIMITS.connectionsPerHost
 /** All hosts of a site on IPv6 together may have as much as so many of them. */
-export const HOSTS_PER_SITE = 4
+export const HOSTS_PER_SITE = LIMITS.hostsPerSubnet
 
 const REMEMBERED_HOSTS = 4096
 /** Connections of a host that each have a whole part of its rate. More of them share what these would have. */

@@ -1,13 +1,13 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
 import { Limiter } from '../../limits/limiter.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Logger } from '../../util/logger.ts'
 import { siteAt } from './connection-places.ts'
 import { halfFrameBytes } from '../libp2p/muxer.ts'
 import { bytesWithinShare } from './read-ahead.ts'
 import { unreadBytes } from '../stream-io.ts'
 
-/** Of all strangers together. Each connection can have megabytes, and one host hundreds of connections. */
-export const UNREAD = { mostBytes: 128 * 1024 * 1024, lookMs: 1000 } as const
+const POLL_MS = 1000
 
 interface UnreadInit {
   readonly node: Libp2p
@@ -22,7 +22,7 @@ interface UnreadInit {
  * @returns what stops it
  */
 export function boundUnread(init: UnreadInit): () => void {
-  const timer = setInterval(() => closeLargest(init), UNREAD.lookMs).unref()
+  const timer = setInterval(() => closeLargest(init), POLL_MS).unref()
   return () => clearInterval(timer)
 }
 
@@ -30,9 +30,9 @@ function closeLargest({ node, isNamed, log }: UnreadInit): void {
   const unread = new Limiter<Connection>()
   for (const connection of node.getConnections())
     if (!isNamed(connection.remotePeer.toString())) unread.hold(connection, siteAt(connection), heldBy(connection))
-  if (unread.total <= UNREAD.mostBytes) return
+  if (unread.total <= LIMITS.unreadBytes) return
   log.debug({ bytes: unread.total }, 'connections are closed: what strangers sent takes too much memory')
-  for (const connection of unread.evict(UNREAD.mostBytes, 'largest'))
+  for (const connection of unread.evict(LIMITS.unreadBytes, 'largest'))
     connection.abort(new Error('the peer sends more than is read, and others need the memory'))
 }
 

@@ -4,6 +4,7 @@ import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { Type } from '@sinclair/typebox'
 import { errorMessage } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
@@ -39,7 +40,7 @@ const ASK_EVERY_MS = 10 * 60_000
 const ASK_AGAIN_MS = 15_000
 const REMEMBERED = 1024
 /** Lists of one host. Each can take a third of a second, and name the next of its keys to be asked. */
-const LISTS = { perSecond: 1 / 15, atOnce: 4 } as const
+const LISTS = LIMITS.peerListRate
 
 interface PeerExchangeInit {
   readonly node: Libp2p

@@ -1,13 +1,14 @@
 import { closeSync, openSync, readSync, type Stats } from 'node:fs'
 import { basename } from 'node:path'
 import type { PathChange } from '../../model/command.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { ResultContent } from './result-content.ts'
 import { makeAccessible, permissions, readTarget } from './tree.ts'
 import { yieldIfBusy } from './yield.ts'
 
 /** A result is one message. */
-const MAX_CHANGES = 500_000
+const MAX_CHANGES = LIMITS.changedPaths
 const COMPARE_BYTES = 1024 * 1024
 
 /** A version of a path, and where on this machine it is. */

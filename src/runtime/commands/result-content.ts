@@ -3,7 +3,8 @@ import { appendFileSync, createReadStream, createWriteStream, readFileSync, type
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { COMMAND_LIMITS, type ContentRef } from '../../model/command.ts'
+import { type ContentRef } from '../../model/command.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import { removeEntry } from './tree.ts'
 
@@ -34,7 +35,7 @@ export class ResultContent {
   /** The file's bytes from `start` on. It may be moved away. */
   async takeFile(path: string, stats: Stats, start = 0): Promise<ContentRef> {
     const from = osPath(path)
-    if (stats.size <= COMMAND_LIMITS.inlineBytes) return this.#takeBytes(readFileSync(from).subarray(start))
+    if (stats.size <= LIMITS.commandInlineBytes) return this.#takeBytes(readFileSync(from).subarray(start))
     const blob = this.newBlob()
     const copy = async (): Promise<void> =>
       await pipeline(createReadStream(from, { start }), createWriteStream(this.pathOf(blob)))
@@ -71,7 +72,7 @@ export class OutputCapture {
   }
 
   write(bytes: Buffer): void {
-    if (this.size + bytes.length <= COMMAND_LIMITS.inlineBytes) this.#pieces.push(bytes)
+    if (this.size + bytes.length <= LIMITS.commandInlineBytes) this.#pieces.push(bytes)
     else {
       const blob = this.#blob ?? this.#content.newBlob()
       appendFileSync(

@@ -1,6 +1,6 @@
 import { chmodSync, constants, copyFileSync, lstatSync, mkdirSync, type Stats, symlinkSync, utimesSync } from 'node:fs'
 import { copyFile } from 'node:fs/promises'
-import { COMMAND_LIMITS } from '../../model/command.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { osPath } from '../../util/os-string.ts'
 import { lineage, removeEntry } from './tree.ts'
@@ -69,7 +69,7 @@ export class StagingArea {
       chmodSync(to, entry.mode | 0o700)
     } else {
       const from = osPath(entry.source ?? entry.path)
-      if (lstatSync(from).size <= COMMAND_LIMITS.inlineBytes) copyFileSync(from, to)
+      if (lstatSync(from).size <= LIMITS.commandInlineBytes) copyFileSync(from, to)
       else await copyFile(from, to, constants.COPYFILE_FICLONE)
       chmodSync(to, entry.mode)
       this.#setTime(entry)

@@ -1,5 +1,6 @@
 import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
+import { LIMITS } from '../../model/limits.ts'
 import type { ContainerTask, Task } from '../../model/task.ts'
 import { DUMP_BYTES, dumpBytesOfUser, LOCKED_KIB, processorShares } from '../processes.ts'
 import { largestFile } from '../result-area.ts'
@@ -12,7 +13,6 @@ import type { GpuAccess } from '../../model/gpu.ts'
 import { engineGpuEdits } from '../gpus/containers.ts'
 
 const MIB = 1024 * 1024
-const MAX_PIDS = 256
 const MAX_OPEN_FILES = 4096
 
 /** Of one user on the whole machine, in all containers together. */
@@ -32,7 +32,7 @@ const MAX_TMP_MIB = 4096
 /** Size of each volume that an image declares. It is in memory and ends with the container. */
 const VOLUME_MIB = 16
 
-const MAX_VOLUMES = 16
+const MAX_VOLUMES = LIMITS.imageVolumes
 
 /**
  * Docker forgets a container so long after its runtime has said that there is nothing to kill, see `killProcesses`.
@@ -120,7 +120,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       MemorySwap: memory,
       CpuShares: Math.max(2, processorShares(plan.niceness, 1024)),
       NanoCpus: nanoCpus(plan.cores),
-      PidsLimit: MAX_PIDS,
+      PidsLimit: LIMITS.containerProcesses,
       ShmSize: Math.min(SHM_BYTES, Math.floor(memory / 2)),
       OomScoreAdj: 500,
       Ulimits: [

@@ -4,6 +4,7 @@ import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import type { Limiter } from '../../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, entrypointMissing, withoutRun } from '../failures.ts'
@@ -30,7 +31,6 @@ import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 
 const run = promisify(execFile)
 const COMMAND_MS = 10_000
-const MAX_PROCESSES = 256
 
 interface DirectOptions {
   readonly scratchDir: string
@@ -200,7 +200,7 @@ export class DirectContainers {
           async group => await directCommand({ image, folders, command, limits, group, gpus, hasNetwork }),
           {
             limits,
-            processes: MAX_PROCESSES,
+            processes: LIMITS.containerProcesses,
             areas: [folders.area],
             logs,
             signal,

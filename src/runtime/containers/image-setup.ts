@@ -1,3 +1,4 @@
+import { LIMITS } from '../../model/limits.ts'
 import type { Variables } from '../../model/task.ts'
 
 /** Where something is mounted in every container, so that an image must have real folders there. */
@@ -33,7 +34,6 @@ export const NETWORK_FILES = {
   'etc/resolv.conf': ''
 }
 
-const MAX_VOLUMES = 16
 const VOLUME_CHARS = 255
 
 /** Variables and volumes that an image's config names. Whatever is no such thing is left out. */
@@ -48,7 +48,10 @@ export function settingsOf(config: Uint8Array): { env: Variables; volumes: reado
   })
   const volumes =
     typeof settings?.Volumes === 'object' && settings.Volumes !== null ? Object.keys(settings.Volumes) : []
-  return { env: withShortPath(Object.fromEntries(pairs)), volumes: volumes.filter(isVolume).slice(0, MAX_VOLUMES) }
+  return {
+    env: withShortPath(Object.fromEntries(pairs)),
+    volumes: volumes.filter(isVolume).slice(0, LIMITS.imageVolumes)
+  }
 }
 
 const PATH_FOLDERS = 32

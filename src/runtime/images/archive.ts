@@ -4,13 +4,13 @@ import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { type Pack, pack } from 'tar-stream'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 import type { BlobStore } from '../../model/services.ts'
 import { MOST_NAME_CHARS, tarReader } from '../../fs/tar-reader.ts'
 import { verifiedLayer } from './layers.ts'
 import { manifestFor, MAX_DOCUMENT_BYTES, parseConfig, parseDocument } from './manifests.ts'
 
-const MAX_ENTRIES = 4096
 const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'repositories'])
 
 interface ReadOptions {
@@ -135,8 +135,8 @@ class Contents {
       for await (const entry of entries) {
         const { name, type, size = 0, linkname } = entry.header
         const path = posix.normalize(name)
-        if (++count > MAX_ENTRIES)
-          throw new NightshiftError('NS_E_IMAGE', `the archive has more than ${MAX_ENTRIES} entries`)
+        if (++count > LIMITS.imageArchiveEntries)
+          throw new NightshiftError('NS_E_IMAGE', `the archive has more than ${LIMITS.imageArchiveEntries} entries`)
         left -= size
         if (left < 0)
           throw new NightshiftError(

@@ -3,6 +3,7 @@ import { chmod, link, mkdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { Breaks } from '../../util/breaks.ts'
 import type { KeepName } from './name-memory.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
@@ -27,13 +28,13 @@ type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
 
 /** As deep as the kernel follows links. */
 const MOST_LINKS = 40
-const MOST_FOLDERS_DEEP = 256
+const MOST_FOLDERS_DEEP = LIMITS.imageDepth
 /** Names in all layers together, which are held in memory. */
-const MOST_NAMES = 2_000_000
+const MOST_NAMES = LIMITS.imageFiles
 /** Characters in all of them together: however short a name is, the path to it stays in memory too. */
 const MOST_CHARACTERS = 128 * 1024 * 1024
 /** A name in a layer can be a folder in a folder in a folder, so folders are counted beside the names. */
-const MOST_FOLDERS = 500_000
+const MOST_FOLDERS = LIMITS.imageDirectories
 /** Folders entered on the way to all files. Links can make one way very long. */
 const MOST_STEPS = 20_000_000
 /** What a folder takes on most disks. A link takes less, but disks have room for a fixed number of them. */

@@ -1,10 +1,11 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { isTooDeep } from '../../util/json-memory.ts'
 
 /** Largest manifest, index or config. */
-export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024
+export const MAX_DOCUMENT_BYTES = LIMITS.imageDocumentBytes
 
 const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })
 

@@ -1,10 +1,11 @@
 import type { Writable } from 'node:stream'
 import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'
 
 /** For all images that this process checks or unpacks. The largest that is allowed needs three quarters of it. */
-const MOST_BYTES = Math.min(1024 ** 3, HEAP_BYTES / 2)
+const MOST_BYTES = Math.min(LIMITS.imageMemoryBytes, HEAP_BYTES / 2)
 /** What a file or folder takes in memory beside its name. */
 const ENTRY_BYTES = 256
 /** One unusual character makes all of a text take so much. */

@@ -1,9 +1,10 @@
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 
 /** For one answer, or one item of a lasting one: more than twice the longest list of a task's files, bytes. */
-export const ANSWER_BYTES = 128 * 1024 ** 2
+export const ANSWER_BYTES = LIMITS.responseBytes
 /** For all pages of a list, and for all files of a job: about a million of those, bytes. */
-export const LIST_BYTES = 512 * 1024 ** 2
+export const LIST_BYTES = LIMITS.listResponseBytes
 
 /** What a value takes beside its text, and so does a piece of text that waits to be joined, bytes. */
 const VALUE_BYTES = 32

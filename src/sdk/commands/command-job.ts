@@ -2,13 +2,13 @@ import { statSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
+import { LIMITS } from '../../model/limits.ts'
 import { askLasting, type Following, followItems } from '../client/follow.ts'
 import type { JobClient } from '../client/jobs-api.ts'
 import { containsPath, stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
 import type * as Wire from '../../model/command.ts'
-import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { directExec } from '../template/direct-exec.ts'
@@ -211,7 +211,7 @@ export class CommandJob<C extends FilledCommand> {
     const { size } = content
     if ('data' in content) return { size, read: () => [Buffer.from(content.data, 'base64')] }
     const file = join(this.#job.blobDir, content.blob)
-    const isWhole = size > COMMAND_LIMITS.inlineBytes && tryStat(file)?.size === size
+    const isWhole = size > LIMITS.commandInlineBytes && tryStat(file)?.size === size
     return { size, read: () => readRange({ file, start: content.offset, size }), movable: isWhole ? file : undefined }
   }
 
@@ -245,7 +245,7 @@ export class CommandJob<C extends FilledCommand> {
       network: network === true || network === 'implied',
       inPlace: request.inPlace,
       placement: request.placement,
-      parallel: jobs === undefined ? undefined : Math.min(jobs, COMMAND_LIMITS.parallel),
+      parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
       lockstep: (context.isSequential && request.inPlace !== true) || request.mayHalt === true,
       tries: request.tries,
       timeoutMs: scaled(request.timeoutS, 1000),

@@ -1,17 +1,17 @@
 import { accessSync, constants, mkdirSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { containsPath, tryLstat, tryStat } from '../../fs/entries.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
 import { isEnvironment, projectFilter } from '../../fs/project.ts'
 import { enclosingDirectory, realLocation, RootedDir } from '../../fs/rooted-dir.ts'
-import { COMMAND_LIMITS } from '../../model/command-limits.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
 import { type NamedPath, SYSTEM_PATH, type PlannedTask, type TaskList } from './tasks.ts'
 
 // What commands see of the caller's files: where they may write, and what goes to other machines.
 
-export const MAX_SNAPSHOT_BYTES = 1024 ** 3
+export const MAX_SNAPSHOT_BYTES = LIMITS.snapshotBytes
 /** Each is a mount for every command, so more are merged into their parents. */
 const MAX_IMPLIED_WRITABLE = 8
 
@@ -111,11 +111,11 @@ export function listSnapshot(
       const path = join(relative(root.path, top), entry.path)
       if (!paths.has(path) && entry.type !== 'directory') bytes += tryStat(entry.hostPath)?.size ?? 0
       paths.add(path)
-      if (bytes > MAX_SNAPSHOT_BYTES || paths.size > COMMAND_LIMITS.snapshotPaths)
+      if (bytes > MAX_SNAPSHOT_BYTES || paths.size > LIMITS.snapshotPaths)
         return {
           refused:
             `without the inputs, ${root.path} has more than ${MAX_SNAPSHOT_BYTES / 1024 ** 3} GiB or ` +
-            `${COMMAND_LIMITS.snapshotPaths} files (reached at ${path}); ` +
+            `${LIMITS.snapshotPaths} files (reached at ${path}); ` +
             'list what commands do not need in .nightshiftignore'
         }
     }

@@ -1,11 +1,12 @@
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 
 /** Lines, rows, blocks or combinations in one call. */
-export const MAX_INPUTS = 1_000_000
+export const MAX_INPUTS = LIMITS.mapInputs
 /** A file of values is held in memory. */
-export const MAX_LIST_BYTES = 256 * 1024 ** 2
+export const MAX_LIST_BYTES = LIMITS.mapListBytes
 /** Linux's limit for one argument, and so for a shell line. */
-export const MAX_ARGUMENT_BYTES = 128 * 1024 - 1
+export const MAX_ARGUMENT_BYTES = LIMITS.argumentBytes
 /** `-X` and `-m` fill a command up to about this length. */
 export const MAX_PACKED_BYTES = 64_000
 

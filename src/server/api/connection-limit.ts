@@ -1,5 +1,6 @@
 import type { Server, Socket } from 'node:net'
 import { Limiter } from '../../limits/limiter.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { closeByReset } from '../../util/http/close-by-reset.ts'
 import { mostOwnFiles } from '../../util/open-files.ts'
 
@@ -7,11 +8,11 @@ import { mostOwnFiles } from '../../util/open-files.ts'
  * Connections at a time: more would take the node's file descriptors, and it waits when its database gets none. It may
  * have three servers, and a file open for each connection.
  */
-const MOST = Math.min(512, Math.floor(mostOwnFiles() / 8))
+const MOST = Math.min(LIMITS.apiConnections, Math.floor(mostOwnFiles() / 8))
 /** Most connections of one user who has shown a token. */
-const MOST_OF_ONE = MOST / 2
+const MOST_OF_ONE = MOST * LIMITS.apiUserShare
 /** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */
-const MOST_OF_USERS = (MOST * 7) / 8
+const MOST_OF_USERS = MOST * LIMITS.apiAuthenticatedShare
 
 type Ends = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
 

@@ -1,14 +1,14 @@
 import type { RateLimitPluginOptions } from '@fastify/rate-limit'
 import type { TObject } from '@sinclair/typebox'
 import type { FastifyRequest } from 'fastify'
+import { LIMITS } from '../../model/limits.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import { fileLinks, type Signed } from './routes/links.ts'
 import { credentialOf, isOpenFile, isSameToken } from './server.ts'
 
 /** Requests a minute of one user, and at one address without a token. The machine's own commands have no limit. */
-const REQUESTS_A_MINUTE = 6000
-const STRANGERS_REQUESTS_A_MINUTE = 120
+const REQUESTS_A_MINUTE = LIMITS.requestsPerMinute
 /** A proxy may pass on any text as an address. */
 const ADDRESS_CHARS = 64
 
@@ -36,7 +36,7 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
   return {
     global: true,
     hook: 'preValidation',
-    max: request => (userOf(request) === undefined ? STRANGERS_REQUESTS_A_MINUTE : REQUESTS_A_MINUTE),
+    max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : REQUESTS_A_MINUTE),
     timeWindow: '1 minute',
     // No id has a blank. A copy, as what was cut out of a header keeps all of it in memory.
     keyGenerator: request => userOf(request)?.id ?? structuredClone(`${whoseIs(request)} at ${addressOf(request)}`),

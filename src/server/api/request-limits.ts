@@ -4,6 +4,7 @@ import { Socket } from 'node:net'
 import { finished, Readable } from 'node:stream'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { readInTurns } from './read-turns.ts'
 
 /** Longest silence in the middle of a request's body, milliseconds. An answer may take as long as it takes. */
@@ -27,13 +28,11 @@ export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }
   waiting.delete(socket)
 }
 
-const MOST_HEADERS = 500
-
 /** Node shows only the first thousand, but obeys all: the limits for long bodies would not see a length behind them. */
 export async function requireFewHeaders({ raw: { rawHeaders } }: FastifyRequest): Promise<void> {
-  if (rawHeaders.length > 2 * MOST_HEADERS)
+  if (rawHeaders.length > 2 * LIMITS.requestHeaders)
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request has too many headers', {
-      remedy: `send at most ${MOST_HEADERS}`
+      remedy: `send at most ${LIMITS.requestHeaders}`
     })
 }
 

@@ -7,6 +7,7 @@ import addFormats from 'ajv-formats'
 import fastify from 'fastify'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Logger } from '../../util/logger.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 import { ConnectionLimit } from './connection-limit.ts'
@@ -27,14 +28,13 @@ import { JoiningRequest, readBodies } from './request-body.ts'
 import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
 /** Largest JSON body, bytes. Routes that take lists of files, or content, have limits of their own. */
-const BODY_BYTES = 256 * 1024
-const LONG_BODY_BYTES = 32 * 1024 * 1024
+const BODY_BYTES = LIMITS.bodyBytes
 /** For requests whose answer is a stream: hundreds of one user may be open, each with its body in memory, bytes. */
 export const SHORT_BODY_BYTES = 16 * 1024
 /** Largest body of a request without a valid token, bytes. */
-const STRANGERS_BODY_BYTES = 16 * 1024
+const STRANGERS_BODY_BYTES = LIMITS.anonymousBodyBytes
 const HEADERS_MS = 10_000
-const LIMITS = {
+const HTTP_OPTIONS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: HEADERS_MS / 2,
   // see `requireHost`: Node's own refusal says nothing
@@ -108,12 +108,12 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   const server = fastify({
     bodyLimit: STRANGERS_BODY_BYTES,
     forceCloseConnections: true,
-    http: LIMITS,
+    http: HTTP_OPTIONS,
     // the schemas of the routes bound their ids, which have up to 256 characters of two code units each
     routerOptions: { maxParamLength: 512 },
     // HTTP allows a whole address here. The router would parse its host, and a made-up one takes a tenth of a second.
     rewriteUrl: ({ url = '' }) => url.replace(/^https?:\/\/[^/?#]*\/?/i, '/'),
-    ...(tls === undefined ? {} : { https: { ...tls, ...LIMITS, ecdhCurve: CURVES } }),
+    ...(tls === undefined ? {} : { https: { ...tls, ...HTTP_OPTIONS, ecdhCurve: CURVES } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
     schemaErrorFormatter: (errors, part) =>
       new NightshiftError(
@@ -279,7 +279,7 @@ export function requireLocalToken(server: FastifyInstance, token: string, page: 
 /** Takes long lists of files and long parameters in this scope, where a route has no limit of its own. */
 export function takeLongBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
-    if (route.bodyLimit === BODY_BYTES) route.bodyLimit = LONG_BODY_BYTES
+    if (route.bodyLimit === BODY_BYTES) route.bodyLimit = LIMITS.largeBodyBytes
   })
 }
 

@@ -3,14 +3,15 @@ import type { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { OWNER } from '../service/people.ts'
 
 /** Questions of one user that are answered at a time, and commands that are carried out; the others wait. */
-const AT_ONCE = 8
+const AT_ONCE = LIMITS.concurrentRequests
 /** Of commands with longer bodies one is carried out: such a body is in memory several times, bytes. */
 const LONG_BODY_BYTES = 1024 * 1024
 /** Most that wait in one queue: as many as a user has connections. Those whose clients have gone stay in it too. */
-const MOST_WAITING = 256
+const MOST_WAITING = LIMITS.queuedRequests
 
 /**
  * Lets requests of one user wait for each other: their bodies and answers are in memory, and many at a time would fill

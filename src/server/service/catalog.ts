@@ -11,6 +11,7 @@ import { type RequireRight, withEngineNames } from '../../coordinator/io/submit.
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Store } from '../../model/services.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import type { ContentRights } from './content-rights.ts'
@@ -21,7 +22,7 @@ import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
 export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
 
 /** Most that one user may have pushed under names, bytes: it is all in memory. The owner has no limit. */
-const MAX_BYTES = 32 * 1024 * 1024
+const MAX_BYTES = LIMITS.memberAppBytes
 
 /** Apps and engines that were pushed. Users see their own, and those that others have published. */
 export class Catalog {

@@ -3,6 +3,7 @@ import { requireShare, SHARED_BYTES } from '../../coordinator/io/job-room.ts'
 import type { JobRecord } from '../../coordinator/job-state.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import { type Order, type OrderedJob, orderOf, orderOfCommands } from './stored-order.ts'
 import { OWNER } from './people.ts'
@@ -12,11 +13,11 @@ import { orderingOf, type Orderings } from './sorting.ts'
 /** Longest job as text, without its list of files: more could not run, and each answer about the job has all of it. */
 const MAX_JOB_CHARS = 4 * 1024 * 1024
 /** Most memory for the jobs of one user, bytes. This limit and those around it are not for the owner. */
-const MAX_BYTES = 128 * 1024 * 1024
+const MAX_BYTES = LIMITS.memberJobBytes
 /** The same with the blocks that each job has with it. */
 const MAX_JOB_BYTES = 512 * 1024 * 1024
 /** Most jobs of one user, ended ones included: lists, fair turns and clean-ups go through all of them. */
-const MAX_JOBS = 10_000
+const MAX_JOBS = LIMITS.memberJobs
 
 type CommandJobs = Pick<JobAccess, 'ids' | 'has' | 'get' | 'running'>
 

@@ -5,6 +5,7 @@ import { Limiter } from '../../limits/limiter.ts'
 import { kindOf } from '../../model/address.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { AssemblyChange, Submission } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import { newJobId } from '../../model/task.ts'
 import { notWritable } from '../../data/sources/http.ts'
@@ -45,9 +46,6 @@ interface OrderContext {
   readonly clock: Clock
   readonly random: Random
 }
-
-/** Orders of jobs that did not start yet, per user. */
-const MAX_DRAFTS = 1000
 
 /** What users do with jobs, from the first draft on. */
 export class Orders {
@@ -103,8 +101,8 @@ export class Orders {
       const changed = await this.change(user, id, wanted, requireRight)
       return startsNow ? await this.run(user, id, {}, requireRight) : changed
     }
-    if (!startsNow && this.#list.drafts().filter(order => order.user === user.id).length >= MAX_DRAFTS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `${MAX_DRAFTS} jobs wait to be run, and more are not allowed`, {
+    if (!startsNow && this.#list.drafts().filter(order => order.user === user.id).length >= LIMITS.draftJobs)
+      throw new NightshiftError('NS_E_TOO_LARGE', `${LIMITS.draftJobs} jobs wait to be run, and more are not allowed`, {
         remedy: 'run some of them, or delete them'
       })
     const order = await this.#orderOf(user, wanted, id)

@@ -2,6 +2,7 @@ import { createHash, randomUUID } from 'node:crypto'
 import { jwtVerify, SignJWT } from 'jose'
 import pLimit from 'p-limit'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import type { ServiceKey } from './service-key.ts'
 import { API_KEYS, ENDED_TOKENS, USERS } from './tables.ts'
@@ -12,8 +13,6 @@ export const OWNER = 'local'
 
 const KEY_PREFIX = 'ns_'
 const TOKEN_SECONDS = 3600
-const MAX_USERS = 10_000
-const MAX_KEYS_PER_USER = 1000
 const ID_PATTERN = /^[a-z0-9][a-z0-9._-]{0,63}$/
 
 interface PeopleContext {
@@ -74,8 +73,8 @@ export class People {
         remedy: 'use up to 64 small letters, digits, dots and hyphens'
       })
     if (this.#users.has(user.id)) throw new NightshiftError('NS_E_USAGE', `there is a user ${user.id} already`)
-    if (this.#users.size >= MAX_USERS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_USERS} users, and more are not allowed`)
+    if (this.#users.size >= LIMITS.users)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.users} users, and more are not allowed`)
     const added: User = { name: user.id, email: '', ...user, createdAt: this.#context.clock.now() }
     await this.#save(added)
     return added
@@ -128,9 +127,9 @@ export class People {
     const expiresAt = Math.min(wantedEnd, this.#keys.get(by)?.expiresAt ?? Infinity)
     const own = this.keysOf(userId)
     // those that have ended are kept to be seen, as long as there is room
-    const ended = own.length < MAX_KEYS_PER_USER ? [] : own.filter(({ id }) => this.#valid(id) === undefined)
-    if (own.length - ended.length >= MAX_KEYS_PER_USER)
-      throw new NightshiftError('NS_E_TOO_LARGE', `${userId} has ${MAX_KEYS_PER_USER} keys, and more are not allowed`)
+    const ended = own.length < LIMITS.apiKeys ? [] : own.filter(({ id }) => this.#valid(id) === undefined)
+    if (own.length - ended.length >= LIMITS.apiKeys)
+      throw new NightshiftError('NS_E_TOO_LARGE', `${userId} has ${LIMITS.apiKeys} keys, and more are not allowed`)
     const key = KEY_PREFIX + Buffer.from(this.#context.random.bytes(32)).toString('base64url')
     const record: ApiKey = {
       id: randomUUID(),

@@ -11,7 +11,6 @@ import type { Secret, StoredSecret } from './records.ts'
 /** Kinds of secrets; `s3` is the older name of `aws`. */
 export const SECRET_TYPES = ['aws', 's3', 'gcp', 'gcs', 'storj', 'azure', 'http', 'other'] as const
 
-const MAX_SECRETS = 100
 /** Of one secret without its secret key: each request for one reads all of its user. */
 const MAX_BYTES = 32 * 1024
 
@@ -35,8 +34,8 @@ export class Secrets {
       })
     const all = await this.list(userId)
     const isNew = !all.some(({ id, secretType }) => id === secret.id && secretType === secret.secretType)
-    if (isNew && all.length >= MAX_SECRETS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_SECRETS} secrets, and more are not allowed`, {
+    if (isNew && all.length >= LIMITS.secrets)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.secrets} secrets, and more are not allowed`, {
         remedy: 'delete some'
       })
     const place = [userId, secret.secretType, secret.id]

@@ -3,6 +3,7 @@ import type { JsonObject } from '../../data/blocks/json-file.ts'
 import type { DataLocation, Template } from '../../model/block.ts'
 import { withoutMoney } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Store } from '../../model/services.ts'
 import { compacted, memoryOf } from '../../util/json-memory.ts'
 import type { Orderings } from './sorting.ts'
@@ -19,7 +20,7 @@ export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {
 }
 
 /** Of one user. All templates are in memory. */
-const MAX_TEMPLATES = 10_000
+const MAX_TEMPLATES = LIMITS.templates
 const MAX_BYTES = 16 * 1024 * 1024
 
 /** Templates of jobs. A user sees their own, and those that others have made public. */

@@ -3,6 +3,7 @@ import { fetch } from 'undici'
 import type { JobAccess } from '../../coordinator/access/jobs.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import type { JobState } from '../../model/states.ts'
 import type { Connections } from '../../data/sources/network-guard.ts'
@@ -14,7 +15,6 @@ import type { ServiceKey } from './service-key.ts'
 import { DELIVERIES, TOLD_STATES, WEBHOOKS } from './tables.ts'
 import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
 
-const MAX_PER_USER = 20
 /** Messages that wait for one webhook, and their characters: a user can make the error of a job long. */
 const MAX_WAITING = 1000
 const MAX_WAITING_CHARS = 2 * 1024 * 1024
@@ -101,8 +101,8 @@ export class Webhooks {
       throw new NightshiftError('NS_E_USAGE', 'this is no address that can be told of jobs', {
         remedy: 'write https://HOST/PATH, without a user name or password'
       })
-    if (this.list(userId).length >= MAX_PER_USER)
-      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_PER_USER} webhooks, and more are not allowed`)
+    if (this.list(userId).length >= LIMITS.webhooks)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.webhooks} webhooks, and more are not allowed`)
     const id = `wh_${Buffer.from(random.bytes(12)).toString('hex')}`
     const secret = `whsec_${Buffer.from(random.bytes(32)).toString('base64')}`
     const hook: StoredWebhook = { id, userId, url, events, createdAt: clock.now(), sealed: key.seal(secret, id) }

@@ -1,6 +1,6 @@
 import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
-import { RELAY_LIMITS } from '../../../src/network/libp2p/relay-server.ts'
+import { LIMITS } from '../../../src/model/limits.ts'
 import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import { type RawPeer, rawPeer } from './raw-peer.ts'
 
@@ -42,5 +42,5 @@ export async function answerRelay({ node }: RawPeer, answer: (stream: Muxed) => 
     await new StreamReader(stream).readMessage(1000)
     answer(stream as Muxed)
   }
-  await node.handle(STOP, handler, { force: true, maxInboundStreams: RELAY_LIMITS.connectionsTo })
+  await node.handle(STOP, handler, { force: true, maxInboundStreams: LIMITS.relayConnectionsTo })
 }

@@ -1,11 +1,12 @@
 import { pipeline, Readable } from 'node:stream'
 import { createGunzip } from 'node:zlib'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { LIMITS } from '../../../model/limits.ts'
 import { type Bytes, badInput } from './streams.ts'
 
 /** A file may expand to this size, or to `MAX_EXPANSION` times its compressed size if that is more. */
-const FREE_EXPANSION_BYTES = 256 * 1024 ** 2
-const MAX_EXPANSION = 500
+const FREE_EXPANSION_BYTES = LIMITS.freeExpansionBytes
+const MAX_EXPANSION = LIMITS.expansionRatio
 
 type Compression = 'gzip' | 'zstd'
 

@@ -1,9 +1,10 @@
+import { LIMITS } from '../../../model/limits.ts'
 import { asBuffer, type Bytes, badInput } from './streams.ts'
 import { bomLength, decodeUtf8, openText, type Text, type TextOptions } from './text.ts'
 
 // Finds record boundaries without parsing fields, which would take ten times as long.
 
-export const MAX_RECORD_BYTES = 16 * 1024 * 1024
+export const MAX_RECORD_BYTES = LIMITS.recordBytes
 export const [LF, CR] = [0x0a, 0x0d]
 const QUOTE = 0x22
 

@@ -4,12 +4,13 @@ import { promisify } from 'node:util'
 import readWorkbook from 'read-excel-file/node'
 import yauzl from 'yauzl'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { LIMITS } from '../../../model/limits.ts'
 import { findColumn, joinFields } from './fields.ts'
 import { type Bytes, peek, badInput } from './streams.ts'
 import type { TableOptions } from './table-options.ts'
 
 /** A workbook is read into memory, so its size is limited, packed and unpacked. */
-const MAX_WORKBOOK_MIB = 256
+const MAX_WORKBOOK_MIB = LIMITS.workbookMiB
 const ROWS_PER_PIECE = 1000
 
 type Cell = string | boolean | Date | null

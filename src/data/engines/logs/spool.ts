@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import type { ByteRange, ScratchDisk } from '../../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { DiskReserve } from '../../../fs/disk-reserve.ts'
+import { LIMITS } from '../../../model/limits.ts'
 import type { Bytes } from '../input/streams.ts'
 
-const MAX_SPOOL_GIB = 16
 /** Space is requested in steps, since each request is a round trip to the node. */
 const ADMIT_BYTES = 8 * 1024 ** 2
 const READ_BYTES = 256 * 1024
@@ -26,8 +26,8 @@ export class Spool {
   /** @throws NS_E_TOO_LARGE past the limit, NS_E_DISK before the disk's reserve is touched */
   async append(bytes: Uint8Array): Promise<void> {
     this.size += bytes.length
-    if (this.size > MAX_SPOOL_GIB * 1024 ** 3)
-      throw new NightshiftError('NS_E_TOO_LARGE', `the decompressed logs exceed ${MAX_SPOOL_GIB} GiB`, {
+    if (this.size > LIMITS.logSpoolGiB * 1024 ** 3)
+      throw new NightshiftError('NS_E_TOO_LARGE', `the decompressed logs exceed ${LIMITS.logSpoolGiB} GiB`, {
         remedy: 'decompress them first, or divide them among several jobs'
       })
     try {

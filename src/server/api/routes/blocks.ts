@@ -10,6 +10,7 @@ import { builtinEngines, type Engine } from '../../../data/engines/engines.ts'
 import { askedForBy, type Manifest, ManifestSchema } from '../../../model/block.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { FileRefSchema } from '../../../model/files.ts'
+import { LIMITS } from '../../../model/limits.ts'
 import type { OwnedBlock } from '../../service/catalog.ts'
 import { OWNER } from '../../service/people.ts'
 import type { User, StoredTemplate } from '../../service/records.ts'
@@ -43,7 +44,7 @@ const Archive = Type.Object({
 /** Longest time to store one file of a block, milliseconds. */
 const STORE_MS = 600_000
 /** Largest archive in a request, as base64. Larger blocks are sent file by file, to /blocks. */
-const ARCHIVE_BYTES = 96 * 1024 * 1024
+const ARCHIVE_BYTES = LIMITS.appArchiveBytes
 const BlockQuery = Type.Object({ ...PageQuery.properties, isPublic: Type.Optional(Type.Boolean()) })
 const BlockPage = Type.Object({ pagination: Pagination }, { additionalProperties: true })
 const BLOCK_ORDERINGS: Orderings<OwnedBlock> = {

@@ -1,8 +1,9 @@
 import { open } from 'node:fs/promises'
 import { Type } from '@sinclair/typebox'
-import { COMMAND_LIMITS, CommandJobSpecSchema, CommandSchema } from '../../../model/command.ts'
+import { CommandJobSpecSchema, CommandSchema } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { Choice, Count } from '../../../model/files.ts'
+import { LIMITS } from '../../../model/limits.ts'
 import { OWNER } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
 import { sendLasting } from '../lasting-answer.ts'
@@ -10,13 +11,13 @@ import { readerGone } from '../server.ts'
 import { ById, type Routes, streams } from './common-schemas.ts'
 
 const Batch = Type.Object({
-  commands: Type.Optional(Type.Array(CommandSchema, { maxItems: COMMAND_LIMITS.batch })),
+  commands: Type.Optional(Type.Array(CommandSchema, { maxItems: LIMITS.commandBatch })),
   close: Type.Optional(Type.Boolean({ description: 'no more commands follow' }))
 })
 const NewJob = Type.Object({ spec: CommandJobSpecSchema, ...Batch.properties })
 const Snapshot = Type.Object({
   paths: Type.Optional(
-    Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: COMMAND_LIMITS.snapshotPaths })
+    Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: LIMITS.snapshotPaths })
   ),
   refused: Type.Optional(Type.String({ maxLength: 4096, description: 'why the project is not sent' }))
 })
@@ -26,7 +27,7 @@ const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^
 
 /** Command jobs. They reach the owner's real files, so they need the token from the coordinator's data directory. */
 export function commandRoutes(server: Routes, { commands }: Service): void {
-  const bodyLimit = COMMAND_LIMITS.requestBytes
+  const bodyLimit = LIMITS.commandRequestBytes
   server.addHook('onRequest', async ({ user, keyId, tokenId }) => {
     // an API key lets a program elsewhere run jobs; it must not open the owner's home directory
     if (user.id === OWNER && keyId === undefined && tokenId === undefined) return

@@ -2,9 +2,10 @@ import { randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync, statSync } from 'node:fs'
 import { access, constants, opendir, realpath, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { LIMITS } from '../../../model/limits.ts'
 import { listEntries, readStdin } from '../../../runtime/commands/tree.ts'
 import { isWithin } from '../../../runtime/host/machine-programs.ts'
-import { type CommandSpec, COMMAND_LIMITS, type CommandJobSpec } from '../../../model/command.ts'
+import { type CommandSpec, type CommandJobSpec } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { Assignment, SnapshotEntry } from '../../../protocol/commands.ts'
 import { osPath } from '../../../util/os-string.ts'
@@ -94,7 +95,7 @@ export class ProjectFiles {
     const [path, stdin] = [this.#paths.get(key), this.#stdins.get(key)]
     if (stdin !== undefined) yield* readStdin(stdin, this.#scope.cwd)
     else if (path === undefined) throw new Error('the file is not part of the job')
-    else if (statSync(osPath(path)).size <= COMMAND_LIMITS.inlineBytes) yield readFileSync(osPath(path))
+    else if (statSync(osPath(path)).size <= LIMITS.commandInlineBytes) yield readFileSync(osPath(path))
     else yield* createReadStream(osPath(path), { highWaterMark: READ_BYTES }) as AsyncIterable<Buffer>
   }
 }
