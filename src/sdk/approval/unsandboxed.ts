@@ -1,0 +1,45 @@
+import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
+import type { ApiClient } from '../client/api-client.ts'
+import { isUnisolated, staysInContainer } from '../client/isolation.ts'
+import type { Frontend } from '../frontend.ts'
+import { requireApproval } from './approve.ts'
+import { FULL_ACCESS } from './store.ts'
+
+/** Silent on a machine that has a sandbox. */
+export async function warnIfUnsandboxed({ say }: Frontend): Promise<void> {
+  const problem = await sandboxProblem()
+  if (problem === undefined) return
+  say(`this machine cannot isolate apps (${problem.cause}): this app can do everything you can`)
+  say(`  to get a sandbox: ${problem.remedy}`)
+}
+
+/**
+ * Requires full access for directories that go to a local cluster without a sandbox.
+ * @param client of a running cluster, which keeps the isolation it started with; omit it for one about to start
+ */
+export async function approveForCluster(
+  frontend: Frontend,
+  blocks: readonly (string | BlockFolder)[],
+  client?: Pick<ApiClient, 'dataDir'>
+): Promise<void> {
+  if (client === undefined ? (await detectIsolation()) === 'namespaces' : !(await isUnisolated(client))) return
+  const risk = 'would run in a cluster that was started without isolation: it can do everything you can'
+  for (const block of blocks)
+    if (typeof block !== 'string' && !staysInContainer(block))
+      await requireApproval(frontend, block.dir, [{ id: FULL_ACCESS, risk }])
+}
+
+/**
+ * Asks each time before this process runs an app without a sandbox.
+ * @throws NS_E_ISOLATION unless the user agrees, or `isAllowed` by an option
+ */
+export async function confirmUnsandboxed(frontend: Frontend, app: string, isAllowed: boolean): Promise<void> {
+  if ((await detectIsolation()) === 'namespaces') return
+  await warnIfUnsandboxed(frontend)
+  if (isAllowed || (await frontend.confirm(`Run ${app} all the same?`)) === true) return
+  throw new NightshiftError('NS_E_ISOLATION', `${app} does not run, because this machine cannot isolate it`, {
+    remedy: 'install the package "bubblewrap"; or, if you trust the app as yourself, add --allow-process-isolation'
+  })
+}
