@@ -13,7 +13,6 @@ import { throwAwayFolder } from '../cluster/throw-away.ts'
 import { measureBaseline } from '../compat/cli/baseline.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
-import { requireTrustToRun, warnOfApps } from './consent.ts'
 import type { JobOptions } from '../sdk/jobs/options.ts'
 import { withJobOptions } from './job/job-options.ts'
 import { prepareJob, uploadJob } from '../sdk/jobs/prepare-job.ts'
@@ -23,6 +22,7 @@ import { colours, EXIT, type Format, print, printJson, printRows, say } from './
 import { formatDuration } from '../util/format.ts'
 import { type ChaosSettings, chaosOptions } from '../cluster/chaos/settings.ts'
 import { TERMINAL } from './terminal.ts'
+import { approveForCluster, warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
 
 export function defineChaos(chaos: Command, run: Run): void {
   const some = wholeIn(0, 100)
@@ -102,7 +102,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
   }
   process.on('SIGINT', onSignal)
   process.on('SIGTERM', onSignal)
-  await warnOfApps()
+  await warnIfUnsandboxed(TERMINAL)
   const files = await throwAwayFolder()
   const progress = new JobProgress()
   try {
@@ -114,7 +114,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
         ? await writeSampleJob(files, command.chunks ?? SAMPLE_CHUNKS)
         : await rereadableInput(command, files))
     })
-    if (!isSample) await requireTrustToRun([job.app, job.partitioner, job.assembler])
+    if (!isSample) await approveForCluster(TERMINAL, [job.app, job.partitioner, job.assembler])
     const prepare: PrepareRequest = async (api, signal) => (await uploadJob(TERMINAL, api, job, signal)) as Request
     const quietMs = command.baseline === true ? await measureBaseline(options, prepare, stop.signal) : undefined
     const report = await runChaos(

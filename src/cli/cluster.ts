@@ -15,9 +15,11 @@ import { NightshiftError } from '../model/errors.ts'
 import { counted, shortPeer } from '../model/words.ts'
 import { clusterFolder } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
-import { confirmed, warnOfApps } from './consent.ts'
 import { addCommand, anyWhole, type Run, wholeIn } from './options.ts'
 import { type Columns, type CommandOptions, EXIT, printResult, printRows, say } from './output.ts'
+import { warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
+import { confirmed } from './prompt.ts'
+import { TERMINAL } from './terminal.ts'
 
 export function define(cluster: Command, run: Run): void {
   addCommand(cluster, 'up', 'start it, or go on with the one that was stopped')
@@ -71,7 +73,7 @@ export async function up(command: ClusterUpCommand): Promise<void> {
         : 'starting the cluster again, with its jobs and its ledger: ' +
             `a coordinator and ${counted(size.workers, 'worker')}`
     )
-  await warnOfApps()
+  await warnIfUnsandboxed(TERMINAL)
   const { workers, coordinator } = await clusterUp({ dir, ...size })
   const columns: Columns<(typeof workers)[number]> = {
     worker: row => shortPeer(row.peerId),

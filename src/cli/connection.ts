@@ -25,13 +25,15 @@ export function awayText(message: string): string {
 
 /**
  * Asks before a directory goes to a coordinator whose workers could get private files through it.
- * @throws as `requireTrustToShare`
+ * @throws as `requireApproval`
  */
 export async function approveSharing(client: ApiClient, folder: BlockFolder, signal?: AbortSignal): Promise<void> {
   // Loaded late: they bring the sandbox and the image builder with them.
-  const { requireTrustToShare } = await import('./consent.ts')
+  const { requireApproval } = await import('../sdk/approval/approve.ts')
+  const { sharingCapabilities } = await import('../sdk/approval/capabilities.ts')
+  const { TERMINAL } = await import('./terminal.ts')
   const isOwn = async (name: string) => await (await import('./image.ts')).isOwnImage(client, name, signal)
-  await requireTrustToShare(client, folder, isOwn)
+  await requireApproval(TERMINAL, folder.dir, async () => await sharingCapabilities(client, folder.block, isOwn))
 }
 
 /** A block as this coordinator gets it, once that is approved. */

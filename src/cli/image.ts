@@ -2,15 +2,11 @@ import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
 import type { ApiClient } from '../sdk/client/api-client.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
-import { checkNoLink } from '../sdk/client/sent-files.ts'
 import type { ImageView } from '../server/api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-folder.ts'
 import { OWN, readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
-import { ledByLink, placeBehindLink } from '../fs/folder-files.ts'
-import { checkHardLinks } from '../fs/hard-links.ts'
-import { OF_SHELL, openChecked } from '../fs/other-users.ts'
 import { imageTools } from '../sdk/images.ts'
 import { TERMINAL } from './terminal.ts'
 import { Leaving } from './leaving.ts'
@@ -18,6 +14,7 @@ import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, printRows, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
 import { withByteProgress } from './progress.ts'
+import { openChecked } from '../fs/read-file.ts'
 
 export function define(image: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(image, spec, description))
@@ -71,11 +68,6 @@ export async function isOwnImage(client: ApiClient, name: string, signal?: Abort
 async function importImage(file: string, command: CommandOptions & { readonly name: string }): Promise<void> {
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
-  if (client.isElsewhere && file !== '-' && !OF_SHELL.test(file)) {
-    const place = await placeBehindLink(file)
-    if (place !== undefined) throw ledByLink(file, place)
-    await checkHardLinks([file])
-  }
   const query = `?name=${encodeURIComponent(command.name)}`
   // all users of the coordinator get it, and one of them may have made a link of this name
   const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
@@ -105,8 +97,6 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
   const name = command.name ?? (await readBlock(dir)).block.manifest.platform_config.container
   if (name === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the image has no name', { remedy: 'name it with --name' })
-  // workers get it only for a block that its user trusts
-  if (command.out === undefined) await checkNoLink(await findCoordinator(command.data), dir, 'local')
   const leaving = new Leaving()
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)

@@ -1,7 +1,7 @@
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
-import { claimOwnFolders, claimTemporaryFolder, enterCurrentFolder } from '../fs/private-folder.ts'
+import { claimOwnFolders, claimTemporaryFolder } from '../fs/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
@@ -96,9 +96,7 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
 }
 
 async function checkSurroundings(argv: readonly string[]): Promise<void> {
-  // in this order, as the shell may have looked into another folder than the one that its path names
   await checkNoFiles(argv.slice(2))
-  enterCurrentFolder()
   await claimOwnFolders()
   await claimTemporaryFolder()
 }

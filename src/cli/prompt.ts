@@ -1,4 +1,9 @@
+import { openSync } from 'node:fs'
 import { createInterface } from 'node:readline'
+import { createInterface as createDialog } from 'node:readline/promises'
+import { ReadStream } from 'node:tty'
+import { NightshiftError } from '../model/errors.ts'
+import { printable, say } from './output.ts'
 
 /** Asks for one line at the terminal. Undefined without a terminal, and after Ctrl-C or Ctrl-D. */
 export async function promptLine(question: string): Promise<string | undefined> {
@@ -22,4 +27,43 @@ export async function promptChoice<T extends string>(question: string, choices: 
     const matches = choices.filter(choice => choice.startsWith(answer.toLowerCase()))
     if (matches.length === 1) return matches[0]
   }
+}
+
+/** True after `--yes`, or when the user says so. */
+export async function confirmed({ yes }: { readonly yes?: boolean }, question: string): Promise<boolean> {
+  if (yes === true) return true
+  if (!process.stdin.isTTY)
+    throw new NightshiftError('NS_E_USAGE', 'this needs a confirmation, and there is no terminal to ask at', {
+      remedy: 'add --yes to go on without a question'
+    })
+  if (await answersYes(question)) return true
+  say('nothing was changed')
+  return false
+}
+
+/** Asks at the terminal. There must be one. */
+async function answersYes(question: string, input: ReadStream = process.stdin): Promise<boolean> {
+  const dialog = createDialog({ input, output: process.stderr })
+  try {
+    return /^y(es)?$/i.test((await dialog.question(`${printable(question)} [y/N] `)).trim())
+  } finally {
+    dialog.close()
+    if (input !== process.stdin) input.destroy()
+  }
+}
+
+/** What the user types, also where standard input is data, as with `--input -`. Undefined without a terminal. */
+function keyboard(): ReadStream | undefined {
+  if (process.stdin.isTTY) return process.stdin
+  try {
+    return process.stderr.isTTY ? new ReadStream(openSync('/dev/tty', 'r')) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Undefined without a terminal. */
+export async function promptYesNo(question: string): Promise<boolean | undefined> {
+  const input = keyboard()
+  return input === undefined ? undefined : await answersYes(question, input)
 }

@@ -3,6 +3,7 @@ import { runsUnsandboxed } from '../cluster/own-machine.ts'
 import { sandboxProblem } from '../runtime/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { say } from './output.ts'
+import { promptYesNo } from './prompt.ts'
 
 export interface SandboxFlags {
   readonly allowProcessIsolation?: boolean
@@ -25,14 +26,16 @@ export async function decideUnsandboxed({ allowProcessIsolation }: SandboxFlags)
   const message = `this machine cannot sandbox apps: ${problem.cause}`
   const isAllowed = allowProcessIsolation === true || runsUnsandboxed()
   const { findSocket } = await import('../runtime/containers/engine.ts')
-  const { saysYes } = await import('./consent.ts')
   const hasEngine = findSocket() !== undefined
   // otherwise the error below says it
   if (isAllowed || hasEngine || process.stderr.isTTY) {
     say(message)
     say(`  to get a sandbox: ${problem.remedy}`)
   }
-  if (isAllowed || (await saysYes('Run your own jobs without a sandbox? They can then do everything you can.'))) {
+  if (
+    isAllowed ||
+    (await promptYesNo('Run your own jobs without a sandbox? They can then do everything you can.')) === true
+  ) {
     say('  your own jobs run without a sandbox; those of other users are refused')
     return true
   }

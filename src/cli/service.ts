@@ -4,7 +4,6 @@ import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
 import { LEGACY_FLAGS } from '../compat/cli/flags.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { checkNoTeamFolder } from '../fs/private-folder.ts'
 import { cacheFolder, claimMachineRoot, dataFolder } from '../util/paths.ts'
 import { logLineText } from '../util/terminal-text.ts'
 import { addCommand, type Run, wholeIn } from './options.ts'
@@ -27,6 +26,7 @@ import {
   type ServiceReport
 } from '../cluster/service/install.ts'
 import { serviceSpec } from '../cluster/service/spec.ts'
+import { checkStatePath } from '../fs/ownership.ts'
 
 export function define(service: Command, run: Run): void {
   service.enablePositionalOptions()
@@ -164,10 +164,10 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
       `"nightshift ${[role, ...options].join(' ')}" would not start: ${errorMessage(error)}`
     )
   }
-  // in a user namespace the service cannot tell the group of a team from that of root
+  // Fail now rather than when the service starts.
   const { data, config, networkKey } = command.opts<{ data?: string; config?: string; networkKey?: string }>()
-  if (data !== undefined) await checkNoTeamFolder(dirname(resolve(data)))
-  for (const file of [config, networkKey]) if (file !== undefined) await checkNoTeamFolder(file)
+  if (data !== undefined) checkStatePath(dirname(resolve(data)))
+  for (const file of [config, networkKey]) if (file !== undefined) checkStatePath(file)
 }
 
 /** Drains the node first. */

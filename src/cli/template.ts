@@ -5,18 +5,19 @@ import type { Command } from 'commander'
 import { LIST_BYTES } from '../sdk/client/answer-room.ts'
 import type { ApiClient } from '../sdk/client/api-client.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
-import { checkNoLinkToTemplate } from '../sdk/client/sent-files.ts'
 import { scaffoldTemplate } from '../data/blocks/scaffold.ts'
 import { readTemplate } from '../data/blocks/template.ts'
 import { TemplateSchema } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../server/service/records.ts'
-import { withHeldFolder } from '../fs/other-users.ts'
-import { requireTrustInTemplate, requireTrustToReplaceTemplate, showsName } from './consent.ts'
-import { forgetTrustIn, trustFolder } from '../sdk/trusted-folders.ts'
 import { quoted } from '../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
+import { resolveOutput } from '../fs/ownership.ts'
+import { recordApproval, revokeApproval } from '../sdk/approval/store.ts'
+import { requireApproval } from '../sdk/approval/approve.ts'
+import { showsName, templateCapabilities, templateReplacement } from '../sdk/approval/capabilities.ts'
+import { TERMINAL } from './terminal.ts'
 
 export function define(template: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
@@ -40,7 +41,7 @@ interface FileCommand extends CommandOptions {
 
 async function create(id: string, { app, output, out }: FileCommand & { readonly app?: string }): Promise<void> {
   const file = await writeNew(out ?? `${id}.json`, scaffoldTemplate(id, app))
-  await trustFolder(resolve(file))
+  await recordApproval(resolve(file))
   printResult(
     output,
     { id, file },
@@ -53,7 +54,7 @@ async function create(id: string, { app, output, out }: FileCommand & { readonly
 
 /** Never writes over a file that somebody may have changed. */
 async function writeNew(path: string, template: object): Promise<string> {
-  const file = await withHeldFolder(path, async held => await open(held, 'wx')).catch((error: unknown) => {
+  const file = await open(resolveOutput(path), 'wx').catch((error: unknown) => {
     if (error instanceof NightshiftError) throw error
     const isThere = (error as NodeJS.ErrnoException).code === 'EEXIST'
     throw new NightshiftError('NS_E_USAGE', isThere ? `${path} exists already` : errorMessage(error), {
@@ -70,11 +71,11 @@ async function writeNew(path: string, template: object): Promise<string> {
 
 async function push(file: string, command: CommandOptions & { readonly public?: boolean }): Promise<void> {
   const template = await readTemplate(file)
-  await requireTrustInTemplate(file, template)
+  await requireApproval(TERMINAL, file, templateCapabilities(file, template))
   const client = await findCoordinator(command.data)
-  await checkNoLinkToTemplate(client, file)
   const { id } = template
-  if (!showsName(file, `${id}.json`)) await requireTrustToReplaceTemplate(client, file, template)
+  if (!showsName(file, `${id}.json`))
+    await requireApproval(TERMINAL, file, async () => await templateReplacement(client, template))
   // the file may be a stranger's, and has no say in who sees it
   await client.post('/v1/dev/templates', { ...template, isPublic: command.public })
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
@@ -97,7 +98,7 @@ async function pull(id: string, { data, output, out }: FileCommand): Promise<voi
     ([name, value]) => value !== null && IN_FILES.has(name)
   )
   // one that is there stays, and so does the trust in it
-  if (!existsSync(file)) await forgetTrustIn(file)
+  if (!existsSync(file)) await revokeApproval(file)
   await writeNew(file, { ...Object.fromEntries(fields), id })
   printResult(
     output,

@@ -8,9 +8,5 @@ export const TERMINAL: Frontend = {
   warn: say,
   transfer: withByteProgress,
   steps: () => new Steps(),
-  approveBuild: async (dir, of) => {
-    // Loaded late: most commands build nothing.
-    const { requireTrustInPackages, requireTrustInRecipe } = await import('./consent.ts')
-    await (of === 'image' ? requireTrustInRecipe({ dir }) : requireTrustInPackages(dir))
-  }
+  confirm: async question => await (await import('./prompt.ts')).promptYesNo(question)
 }

@@ -7,8 +7,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { Beside } from '../node/own-cluster.ts'
 import { clusterFile, crewMemberFolder, unisolatedMark } from '../util/paths.ts'
-import { checkOwner, ownText } from '../fs/other-users.ts'
-import { checkNoTeamFolder, privateFolder } from '../fs/private-folder.ts'
+import { privateFolder } from '../fs/private-folder.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
@@ -21,6 +20,8 @@ import {
   waitForAll
 } from './node-process.ts'
 import { removeClusterFolder } from './remove-folder.ts'
+import { checkStatePath } from '../fs/ownership.ts'
+import { ownText } from '../fs/read-file.ts'
 
 /** How a worker of a test cluster behaves. The last three are honest, but are hurt from outside. */
 export type BehaviourName =
@@ -74,8 +75,7 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
       remedy: 'run the command as that user, or choose another folder'
     })
   // their link may lead to another cluster of this user, and a moment later to a file of theirs
-  await checkOwner(file)
-  await checkNoTeamFolder(file)
+  checkStatePath(file)
   const text = await ownText(file).catch(() => undefined)
   // it is removed with its folder, so that must be this one, whatever the file says
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }

@@ -1,17 +1,18 @@
 import { existsSync } from 'node:fs'
 import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
-import { dirname, isAbsolute, join, normalize, relative, resolve, sep } from 'node:path'
+import { dirname, join, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../model/paths.ts'
-import { checkWay, folderContains, mayHaveLedElsewhere, type Rights } from './other-users.ts'
+import { containsPath } from './entries.ts'
+import { RootedDir } from './rooted-dir.ts'
+import { checkInputPath } from './read-file.ts'
 
 export interface FolderFile {
   /** below the folder, in NFC */
   readonly path: string
   readonly hostPath: string
   readonly size: number
-  readonly rights: Rights
 }
 
 const MOST_DEPTH = 64
@@ -40,7 +41,11 @@ export async function folderFiles(
   const files: FolderFile[] = []
   const root = await realpath(folder)
   await list('', 0, { root, ignored, most, files, visits: new Map() })
-  await checkWay(folder, root, files)
+  checkInputPath(
+    folder,
+    root,
+    files.map(file => file.hostPath)
+  )
   return files.sort((a, b) => comparePaths(a.path, b.path))
 }
 
@@ -62,8 +67,7 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
       await list(path, depth + 1, listing)
     } else if (info.isFile()) {
       await access(hostPath, constants.R_OK)
-      const { size, uid, gid, mode } = info
-      files.push({ path: checkRelativePath(path), hostPath, size, rights: { uid, gid, mode } })
+      files.push({ path: checkRelativePath(path), hostPath, size: info.size })
     } else throw new Error(`${path} is neither a file nor a folder`)
   }
 }
@@ -77,10 +81,10 @@ export async function checkLink(folder: string, path: string): Promise<void> {
   if ((await lstat(full).catch(() => undefined))?.isSymbolicLink() !== true) return
   const target = await realpath(full).catch(() => undefined)
   if (target === undefined) throw new Error(`${path} is a link to nothing`)
-  const root = (await realpath(folder)) + sep
-  if (!target.startsWith(root)) throw new Error(`${path} is a link that leaves its folder`)
+  const root = new RootedDir(folder)
+  if (!root.contains(dirname(target))) throw new Error(`${path} is a link that leaves its folder`)
   // it is not the stranger's: the settings there may have the password with which the folder was fetched
-  if (target.slice(root.length).split(sep).includes('.git') && !path.split('/').includes('.git'))
+  if (root.display(target).split(sep).includes('.git') && !path.split('/').includes('.git'))
     throw new Error(`${path} is a link into .git`)
 }
 
@@ -95,37 +99,27 @@ export async function leavesByLink(named: string): Promise<boolean> {
     if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
     // one to that folder itself too: it has all that lies beside an unpacked archive, whatever its name is
-    if (target !== undefined && !folderContains(await realpath(parent), dirname(target))) return true
+    if (target !== undefined && !containsPath(await realpath(parent), dirname(target))) return true
   }
   return false
 }
 
 /** Whether a path that a user names comes to something hidden by a link. It is really at `place`. */
 export async function hidesByLink(named: string, place: string): Promise<boolean> {
-  if (['.', `.${sep}`].includes(normalize(named))) return await isEnteredByHidingLink(place)
   return isHidden(relative(await withRealStart(named), place))
-}
-
-/** Whether the shell has come to this real folder by such a link, whose name it then shows to its user. */
-export async function isEnteredByHidingLink(place: string): Promise<boolean> {
-  const shown = resolve(process.env['PWD'] ?? place)
-  if (folderContains(shown, place) || !(await hidesByLink(shown, place))) return false
-  // any other name is that of a shell whose program has gone elsewhere
-  return (await realpath(shown).catch(() => undefined)) === place || (await mayHaveLedElsewhere(shown))
 }
 
 /** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
 export async function placeBehindLink(named: string): Promise<string | undefined> {
   const place = await realpath(named)
-  if (!isAbsolute(named) && (await isEnteredByHidingLink(process.cwd()))) return place
   // with ".." behind a link, another place is read than the name says
   const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
 }
 
-/** As `folderContains`, where a stranger has spelled the place. */
+/** As `containsPath`, where a stranger has spelled the place. */
 export function mayContain(folder: string, place: string): boolean {
-  return folderContains(anySpelling(folder), anySpelling(place))
+  return containsPath(anySpelling(folder), anySpelling(place))
 }
 
 /** The path itself, or the nearest folder above it that exists. */
@@ -133,18 +127,11 @@ export function existingPart(path: string): string {
   return existsSync(path) ? path : existingPart(dirname(path))
 }
 
-/** The real path of a file or folder, or the one that it will have when it is made. */
-export async function futurePlace(named: string): Promise<string> {
-  const path = resolve(named)
-  const there = existingPart(path)
-  return join(await realpath(there).catch(() => there), path.slice(there.length))
-}
-
 /** The same path without the links of the system: to the home, or at the top, as /tmp and /var are on a Mac. */
 async function withRealStart(named: string): Promise<string> {
   const path = resolve(named)
   const home = resolve(homedir())
-  const start = folderContains(home, path) ? home : path.split(sep, 2).join(sep)
+  const start = containsPath(home, path) ? home : path.split(sep, 2).join(sep)
   return join(await realpath(start).catch(() => start), path.slice(start.length))
 }
 

@@ -25,12 +25,3 @@ export async function readMounts(file = '/proc/self/mountinfo'): Promise<readonl
 function unescaped(path: string): string {
   return path.replaceAll(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(Number.parseInt(code, 8)))
 }
-
-/**
- * The folders at which Linux lets no user in but the one who has mounted them, as by sshfs. Their owners and modes are
- * those of another machine, and may well say that all can read.
- */
-export async function closedMounts(): Promise<ReadonlySet<string>> {
-  const ofFuse = (await readMounts()).filter(({ type }) => /^fuse(blk)?($|\.)/.test(type))
-  return new Set(ofFuse.filter(({ options }) => !options.includes('allow_other')).map(({ at }) => at))
-}

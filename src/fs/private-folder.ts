@@ -1,10 +1,19 @@
-import { chmod, lstat, mkdir, readdir, realpath, stat } from 'node:fs/promises'
+import { existsSync, type Stats } from 'node:fs'
+import { access, chmod, constants, lstat, mkdir, readdir, stat } from 'node:fs/promises'
 import { homedir, tmpdir } from 'node:os'
-import { delimiter, dirname, isAbsolute, join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { cacheFolder, privateFolders } from '../util/paths.ts'
-import { ALL_WRITE, checkOwner, folderContains, isFreeForAll, isShared, mayHaveLedElsewhere } from './other-users.ts'
-import { teamFoldersAlong } from './team-folders.ts'
+import { containsPath } from './entries.ts'
+import {
+  checkOwner,
+  checkStatePath,
+  hasOtherOwner,
+  isSharedDirectory,
+  isTeamPath,
+  TEAM_FOLDERS,
+  tracePath
+} from './ownership.ts'
 
 /**
  * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
@@ -14,12 +23,12 @@ import { teamFoldersAlong } from './team-folders.ts'
  */
 export async function privateFolder(path: string): Promise<void> {
   // first, as their link could have any folder of this user closed
-  await checkNoTeamFolder(dirname(resolve(path)))
+  checkStatePath(dirname(resolve(path)))
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
   await checkOwnFolder(path)
   await closeToOthers(path)
-  await checkNoTeamFolder(path)
+  checkStatePath(path)
 }
 
 async function closeToOthers(path: string): Promise<void> {
@@ -41,26 +50,6 @@ async function closeToOthers(path: string): Promise<void> {
   })
 }
 
-/** Names folders whose other users this one trusts, such as the volume of a container. */
-export const TEAM_FOLDERS = 'NIGHTSHIFT_TEAM_FOLDERS'
-
-/** @throws NS_E_PATH_UNSAFE where others could swap it at any time: settings name programs, and a cache has some */
-export async function checkNoTeamFolder(path: string): Promise<void> {
-  const open = await firstUntrusted(await teamFoldersAlong(path))
-  if (open === undefined) return
-  throw new NightshiftError(
-    'NS_E_PATH_UNSAFE',
-    `other users may write to ${open}, so they could change ${path} and run programs as you`,
-    { remedy: `choose another folder, close it with "chmod go-w", or trust them with ${TEAM_FOLDERS}=${open}` }
-  )
-}
-
-async function firstUntrusted(folders: readonly string[]): Promise<string | undefined> {
-  const named = (process.env[TEAM_FOLDERS] ?? '').split(delimiter).filter(isAbsolute)
-  const allowed = await Promise.all(named.map(async folder => await realpath(folder).catch(() => folder)))
-  return folders.find(folder => !allowed.some(above => folderContains(above, folder)))
-}
-
 /**
  * For the real path of a program that starts by itself from now on.
  * @throws NS_E_PATH_UNSAFE below a folder like /tmp: once that is emptied, any user can put theirs under this name
@@ -69,7 +58,7 @@ export async function checkLasting(program: string): Promise<void> {
   for (let at = dirname(program); at !== dirname(at); at = dirname(at)) {
     const info = await stat(at)
     // the store of Nix is shared with a group
-    if (!isShared(info) || (info.mode & ALL_WRITE) === 0 || (await firstUntrusted([at])) === undefined) continue
+    if (!isSharedDirectory(at) || (info.mode & 0o002) === 0 || isTeamPath(at)) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `once ${at} is emptied, any user could make ${program} again`, {
       remedy: `install it in another folder, or trust all users with ${TEAM_FOLDERS}=${at}`
     })
@@ -97,7 +86,7 @@ export async function checkOwnFolder(path: string): Promise<void> {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} belongs to another user`, {
       remedy: 'run the command as that user, choose another folder, or make it yours with "chown"'
     })
-  await checkOwner(path)
+  checkOwner(path)
 }
 
 /**
@@ -106,53 +95,43 @@ export async function checkOwnFolder(path: string): Promise<void> {
  */
 export async function claimOwnFolders(): Promise<void> {
   for (const folder of [...privateFolders(), cacheFolder()]) {
-    // a command that needs one says why it cannot be made
-    if (!folderContains(homedir(), resolve(folder)) || (await isFreeForAll(folder)))
+    checkStatePath(folder)
+    // A command that needs the directory reports why it cannot be created.
+    if (!containsPath(homedir(), resolve(folder)) || isSharedDirectory(tracePath(folder).end))
       await mkdir(folder, { recursive: true, mode: 0o700 }).catch(() => undefined)
-    if (await isFreeForAll(folder))
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${folder} cannot be made, and another user could take its name`, {
-        remedy: 'make that folder, or the one that a link there leads to; or choose another'
-      })
-    const info = await stat(folder).catch(() => undefined)
-    if (info !== undefined && isShared(info))
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `other users may put files into ${folder}, which would be obeyed`, {
-        remedy: `name a new folder in it, such as ${join(folder, 'nightshift')}`
-      })
-    await checkNoTeamFolder(folder)
+    await checkStateDirectory(folder)
   }
 }
 
 /**
  * Has this process, and the programs that it starts, keep temporary files in the cache where `TMPDIR` is not like /tmp.
- * In a team's folder, or in one of their own, others can swap a new folder for theirs: files would be written where
+ * In a world-writable folder, or in one of their own, others can swap a new folder for theirs: files would be written where
  * their links lead, and Node's `rm` would empty the folders there.
  */
 export async function claimTemporaryFolder(): Promise<void> {
-  const named = resolve(tmpdir())
-  if (!(await mayHaveLedElsewhere(named)) || (await firstUntrusted([named])) === undefined) return
+  if (isSafeTemporaryDirectory(resolve(tmpdir()))) return
   const own = join(cacheFolder(), 'tmp')
   // a command that needs it says why it cannot be made
   await mkdir(own, { recursive: true, mode: 0o700 }).catch(() => undefined)
   process.env['TMPDIR'] = own
 }
 
-/**
- * Has "." mean the folder that its path names. By a link of /proc the shell may have entered one among the mounts of
- * another user, who gives it any path, such as that of a trusted folder.
- * @throws NS_E_PATH_UNSAFE where that path leads to none, or on to another
- */
-export function enterCurrentFolder(): void {
-  if (process.platform !== 'linux') return
-  let path: string | undefined
-  try {
-    path = process.cwd()
-    process.chdir(path)
-    if (process.cwd() === path) return
-  } catch (error) {
-    // it was removed, or is below one that this user may not enter, as after "sudo -u"
-    if (path === undefined || (error as NodeJS.ErrnoException).code === 'EACCES') return
-  }
-  throw new NightshiftError('NS_E_PATH_UNSAFE', `the current folder is not at ${path}, as it says`, {
-    remedy: 'call the command in another folder'
+/** `checkStatePath` that also refuses a directory like /tmp itself, and a name there that anyone could still take. */
+export async function checkStateDirectory(path: string): Promise<void> {
+  const { end } = tracePath(resolve(path))
+  checkStatePath(path)
+  if (!isSharedDirectory(end)) return
+  // Some containers have a read-only /tmp.
+  const isReadOnly = (error: NodeJS.ErrnoException): boolean => error.code === 'EROFS'
+  if (await access(end, constants.W_OK).then(() => false, isReadOnly)) return
+  throw new NightshiftError('NS_E_PATH_UNSAFE', `other users could create ${path} or add files to it`, {
+    remedy: `create a directory of your own, such as ${join(end, 'nightshift')}, and use that`
   })
+}
+
+function isSafeTemporaryDirectory(path: string): boolean {
+  if (isTeamPath(path)) return true
+  const isOpen = ({ mode }: Stats): boolean => (mode & 0o1002) === 0o002
+  const { entries } = tracePath(path)
+  return existsSync(path) && !entries.some(({ info }) => hasOtherOwner(info) || (info.isDirectory() && isOpen(info)))
 }

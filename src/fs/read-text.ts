@@ -1,6 +1,6 @@
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { fileBytes, fileText } from './other-users.ts'
 import { linesIn } from './text-lines.ts'
+import { fileBytes, fileText } from './read-file.ts'
 
 /** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
 export async function givenText(file: string): Promise<string> {

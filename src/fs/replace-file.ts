@@ -3,8 +3,11 @@ import { type FileHandle, link, lstat, open, rename, writeFile } from 'node:fs/p
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { DEVICE, makeFolders, OF_SHELL, withHeldFolder } from './other-users.ts'
 import { removeFile } from './remove-tree.ts'
+import { makeDirectory, resolveOutput } from './ownership.ts'
+import { SHELL_DESCRIPTOR } from './read-file.ts'
+
+const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
 
 /**
  * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
@@ -45,11 +48,11 @@ export function modeAfter(there: Stats | undefined): number {
 
 /**
  * Writes a file that is not there yet, and makes its folders, but none of them where a link of another user leads.
- * @throws as `withHeldFolder`, and EEXIST
+ * @throws as `checkOwner`, and EEXIST
  */
 export async function addFile(path: string, data: string | Uint8Array): Promise<void> {
-  await makeFolders(dirname(path))
-  await withHeldFolder(path, async held => await writeFile(held, data, { flag: 'wx' }))
+  await makeDirectory(dirname(path))
+  await writeFile(path, data, { flag: 'wx' })
 }
 
 /** Writes data as it comes to a file, which has its name only once it is whole, or into a named pipe of this user. */
@@ -90,8 +93,9 @@ export async function saveNamed(
     yield* await read()
   })()
   try {
-    if (OF_SHELL.test(path) || DEVICE.test(resolve(path))) await pipeline(data, createWriteStream(resolve(path)))
-    else await withHeldFolder(path, async held => await saveStream(held, data, mostMode))
+    if (SHELL_DESCRIPTOR.test(path) || DEVICE.test(resolve(path)))
+      await pipeline(data, createWriteStream(resolve(path)))
+    else await saveStream(resolveOutput(path), data, mostMode)
   } catch (cause) {
     const { path: file, syscall } = cause as NodeJS.ErrnoException
     // the source of the data may have failed

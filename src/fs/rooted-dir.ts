@@ -3,6 +3,7 @@ import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:pat
 import { NightshiftError } from '../model/errors.ts'
 import { containsPath, tryLstat, tryRealpath, tryStat } from './entries.ts'
 import { decodeOsString, osPath } from '../util/os-string.ts'
+import { checkOwner, makeDirectory } from './ownership.ts'
 
 export interface TreeEntry {
   /** relative to the root */
@@ -18,9 +19,11 @@ export interface TreeEntry {
 export class RootedDir {
   /** the real path; the directory need not exist yet */
   readonly path: string
+  readonly #named: string
 
   constructor(named: string) {
-    this.path = realLocation(resolve(named))
+    this.#named = resolve(named)
+    this.path = realLocation(this.#named)
   }
 
   /** The absolute path of an entry, with symlinks resolved in all but its last component. */
@@ -49,6 +52,17 @@ export class RootedDir {
       `${path} passes a symlink that leaves ${this.path}, or an unreadable directory`,
       { remedy: 'remove the symlink, or choose another output directory' }
     )
+  }
+
+  /**
+   * `confine` for a file about to be written; creates its directory.
+   * @throws NS_E_PATH_UNSAFE also if another user holds part of the path in a directory like /tmp
+   */
+  async prepare(path: string): Promise<string> {
+    const located = this.confine(path)
+    checkOwner(dirname(join(this.#named, path)))
+    await makeDirectory(dirname(located))
+    return located
   }
 
   contains(realPath: string): boolean {

@@ -1,8 +1,8 @@
-import { lstatSync, realpathSync, statSync } from 'node:fs'
+import { lstatSync, realpathSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { existingPart } from './folder-files.ts'
-import { isShared } from './other-users.ts'
+import { isSharedDirectory } from './ownership.ts'
 
 /**
  * For a folder that is used for long. Once it is removed from one like /tmp, any user can make theirs under its name.
@@ -23,7 +23,7 @@ export function lossOf(folder: string): () => string | undefined {
 export function whileOwn(folder: string): () => string {
   // only there can they come in, so elsewhere it costs nothing
   const losses = wayTo(existingPart(resolve(folder)))
-    .filter(at => isShared(statSync(dirname(at))))
+    .filter(at => isSharedDirectory(dirname(at)))
     .map(lossOf)
   return () => {
     if (losses.every(loss => loss() === undefined)) return folder

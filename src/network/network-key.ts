@@ -1,11 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { open, stat } from 'node:fs/promises'
 import { NightshiftError } from '../model/errors.ts'
-import { obeyedText } from '../fs/other-users.ts'
-import { checkNoTeamFolder } from '../fs/private-folder.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { type Protector, protectorOf } from './libp2p/protector.ts'
+import { readStateFile } from '../fs/read-file.ts'
 
 /** A key file: header, encoding, 32 bytes in hex. */
 const KEY_BYTES = 95
@@ -13,7 +12,7 @@ const FORMAT = /^\/key\/swarm\/psk\/1\.0\.0\/\r?\n\/base16\/\r?\n[0-9a-f]{64}\s*
 
 /**
  * Loads the key of a private network. A node without the key cannot even begin a connection.
- * @throws NS_E_CONFIG when the file is missing, readable by others, or no such key; and as `obeyedText`
+ * @throws NS_E_CONFIG when the file is missing, readable by others, or no such key; and as `readStateFile`
  */
 export async function loadNetworkKey(file: string): Promise<Protector> {
   return protectorOf(await readNetworkKey(file))
@@ -46,8 +45,7 @@ export async function readNetworkKey(file: string): Promise<Uint8Array> {
     })
   }
   // with a key of theirs, others would be in the private network, whose apps may run without isolation
-  await checkNoTeamFolder(file)
-  const text = size > KEY_BYTES * 2 ? '' : await obeyedText(file)
+  const text = size > KEY_BYTES * 2 ? '' : await readStateFile(file)
   if (!FORMAT.test(text)) {
     throw new NightshiftError('NS_E_CONFIG', `${file} is not a network key`, {
       remedy: 'copy it again from a node of the network; a new one is made with "nightshift key network --out FILE"'

@@ -5,10 +5,11 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { hasProvisionalKey } from '../model/pending-hash.ts'
 import type { BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
-import { fileBytes, openToOthers } from '../fs/other-users.ts'
 import { privateFolder } from '../fs/private-folder.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
+import { hasOtherOwner, squattedEntry } from '../fs/ownership.ts'
+import { fileBytes } from '../fs/read-file.ts'
 
 const READ_BYTES = 1024 * 1024
 
@@ -226,7 +227,8 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     const place = join(this.#options.dir, name)
     try {
       // in /tmp they can make a file of the same name, size and time once its owner has removed it
-      if ((await openToOthers(place)) !== undefined) return `${path} can be changed by another user now`
+      if (squattedEntry(place) !== undefined || hasOtherOwner(await stat(place)))
+        return `${path} can be changed by another user now`
       await access(place, constants.R_OK)
       const now = await stat(place, { bigint: true })
       if (now.isFile() && now.size === BigInt(size) && String(now.mtimeNs) === changed) return undefined

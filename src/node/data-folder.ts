@@ -1,5 +1,5 @@
-import { lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { lstat, readdir, stat } from 'node:fs/promises'
+import { join } from 'node:path'
 import { BLOCKS, INCARNATION, JOBS } from '../coordinator/tables.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { anySpelling } from '../model/paths.ts'
@@ -7,12 +7,10 @@ import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { type OpenBlobStore, openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
-import { futurePlace, hidesByLink } from '../fs/folder-files.ts'
-import { checkHardLinks } from '../fs/hard-links.ts'
-import { isFreeForAll, ownText, wayAlong } from '../fs/other-users.ts'
-import { checkNoTeamFolder, checkOwnFolder, privateFolder } from '../fs/private-folder.ts'
+import { checkOwnFolder, checkStateDirectory, privateFolder } from '../fs/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
+import { checkStatePath } from '../fs/ownership.ts'
 
 /** Where in its data folder a node keeps its database, and the second copy of it. */
 export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
@@ -28,7 +26,8 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
   await privateFolder(dataDir)
   for (const entry of await readdir(dataDir, { withFileTypes: true })) {
     const path = join(dataDir, entry.name)
-    if (entry.isSymbolicLink() && (await stat(path).catch(() => undefined))?.isFile() !== true) await checkPlace(path)
+    if (entry.isSymbolicLink() && (await stat(path).catch(() => undefined))?.isFile() !== true)
+      await checkStateDirectory(path)
   }
 }
 
@@ -39,38 +38,29 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
  */
 export async function checkDataFolder(dataDir: string): Promise<void> {
   await checkOwnFolder(dataDir)
-  await checkNoTeamFolder(dataDir)
+  checkStatePath(dataDir)
   await requireKnownFormat(dataDir)
   for (const name of await readdir(dataDir))
     if (/^(state(\.building|\.repaired)?|mirror|archive)$/i.test(anySpelling(name)))
-      await checkLinks(join(dataDir, name), dataDir)
+      await checkLinks(join(dataDir, name))
 }
 
 /** How the names in a database, a mirror and an archive begin. */
 const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
 
 /** The folder itself may be a link, as to a second disk, where nothing else is there. */
-async function checkLinks(dir: string, dataDir: string): Promise<void> {
+async function checkLinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
   if (isLinked) {
-    await checkNoOtherNode(dir, dataDir)
-    await checkPlace(dir)
+    await checkStateDirectory(dir)
     // as a node does: the closed data folder does not hide what is written there
     process.umask(0o077)
   }
   const entries = await readdir(dir, { withFileTypes: true }).catch(() => [])
-  // no others are written to, and a further one with the name of a key would have it pass for a backup
-  const files = entries.flatMap(entry => (entry.isFile() && OF_STORE.test(entry.name) ? join(dir, entry.name) : []))
-  await checkHardLinks(files, { mayBeBackup: true })
-  // it would get files with a stranger's text, and a shell runs all of `.bashrc.d`
-  if (isLinked && files.length === 0 && (await hidesByLink(dir, await futurePlace(dir))))
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${dir} is a link to a hidden folder that has no data of a node`, {
-      remedy: 'remove the link'
-    })
   for (const entry of entries) {
     const path = join(dir, entry.name)
     const isPlain = entry.isFile() || entry.isDirectory()
-    if (entry.name === 'archive') await checkLinks(path, dataDir)
+    if (entry.name === 'archive') await checkLinks(path)
     else if (!isPlain || (isLinked && !OF_STORE.test(entry.name)))
       throw new NightshiftError(
         'NS_E_PATH_UNSAFE',
@@ -80,49 +70,6 @@ async function checkLinks(dir: string, dataDir: string): Promise<void> {
         { remedy: 'put what it leads to in its place, if you mean it' }
       )
   }
-}
-
-/** A disk for scratch is emptied now and then, and another user may be the first to make the folder again. */
-async function checkPlace(dir: string): Promise<void> {
-  if (await isFreeForAll(dir))
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${dir} leads to a folder that any user can make`, {
-      remedy: 'make that folder, or remove the link'
-    })
-  await checkNoTeamFolder(dir)
-}
-
-/** A stranger's database would become the mirror of that node, and its database at the next repair. */
-async function checkNoOtherNode(link: string, dataDir: string): Promise<void> {
-  const place = await realpath(link).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'ENAMETOOLONG') return '/'
-    // the system follows it all the same
-    throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link whose way is too long to be checked`, {
-      remedy: 'put what it leads to in its place, if you mean it'
-    })
-  })
-  // that node may have its folder on a second disk, where no key tells whose it is
-  const { links } = await wayAlong(resolve(link), { mayBeCut: true })
-  const parent = dirname(place)
-  // its small blobs, and a copy of its archive, lie one folder deeper
-  for (const above of [parent, dirname(parent), ...links.map(passed => dirname(passed))])
-    if (await hasOtherKey(above, place, dataDir))
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${link} is a link into ${above}, the folder of another node`, {
-        remedy: 'put what it leads to in its place, if you mean it'
-      })
-}
-
-/** Whether a folder above a place has the key of another node than that of `dataDir`. */
-async function hasOtherKey(above: string, place: string, dataDir: string): Promise<boolean> {
-  const files = [above, dataDir].map(dir => join(dir, 'identity.key'))
-  const [key, own] = await Promise.all(files.map(async file => await lstat(file).catch(() => undefined)))
-  if (key === undefined || above === (await realpath(dataDir))) return false
-  // root can write to the node of any user, and any user can put a key into /tmp
-  if (key.uid !== (process.getuid?.() ?? key.uid)) return key.uid === (await stat(place)).uid
-  // the second disk may have a backup of this node's key; tar gives the key itself a second name
-  if (key.ino === own?.ino && key.dev === own.dev) return true
-  const [text, ownKey] = await Promise.all(files.map(async file => await ownText(file).catch(() => undefined)))
-  // a link has no text here, and two that cannot be read are not the same key
-  return text === undefined || text !== ownKey
 }
 
 /**

@@ -14,10 +14,10 @@ import type { Store } from '../model/services.ts'
 import { writeBackup } from '../storage/backup.ts'
 import { mirroredValues } from '../storage/mirror-files.ts'
 import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
-import { ownText } from '../fs/other-users.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import type { Logger } from '../util/logger.ts'
 import { upgradeOwnerSettings } from './format-1-settings.ts'
+import { ownText } from '../fs/read-file.ts'
 
 /**
  * Repeats the format outside the database, because merely opening LevelDB rewrites its files. Migrations go by the

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { ownText } from '../fs/other-users.ts'
 import { replaceFile } from '../fs/replace-file.ts'
+import { ownText } from '../fs/read-file.ts'
 
 /** Format 1 accepted any positive quota. */
 const MIN_DISK_GIB = 0.1

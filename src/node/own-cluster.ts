@@ -2,9 +2,9 @@ import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../model/errors.ts'
-import { obeyedText } from '../fs/other-users.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
+import { readStateFile } from '../fs/read-file.ts'
 
 const FILE = 'own-cluster.json'
 
@@ -45,7 +45,7 @@ export type OwnCluster = Static<typeof OwnClusterSchema>
  */
 export async function readOwnCluster(dataDir: string): Promise<OwnCluster | undefined> {
   const file = join(dataDir, FILE)
-  const text = await obeyedText(file).catch((error: unknown) => {
+  const text = await readStateFile(file).catch((error: unknown) => {
     if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return undefined
     throw error
   })

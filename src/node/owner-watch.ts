@@ -1,5 +1,5 @@
 import { readFile, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { untrustedFolders } from '../runtime/containers/folders.ts'
 import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
@@ -9,12 +9,12 @@ import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rul
 import type { Logger } from '../util/logger.ts'
 import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../fs/disk-reserve.ts'
-import { checkOwner, obeyedText } from '../fs/other-users.ts'
-import { checkNoTeamFolder } from '../fs/private-folder.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
 import { rulesOf } from '../worker/owner/settings.ts'
 import type { OwnerNews } from '../worker/state.ts'
+import { checkStatePath } from '../fs/ownership.ts'
+import { readStateFile } from '../fs/read-file.ts'
 
 /** The owner's settings in a worker's data folder. */
 const OWNER_FILE = 'owner.json'
@@ -70,7 +70,7 @@ interface Watched {
  * @throws NS_E_CONFIG when they are no JSON object
  */
 export async function writtenSettings(file: string): Promise<OwnerSettings> {
-  const text = await obeyedText(file).catch((error: unknown) => {
+  const text = await readStateFile(file).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return '{}'
     throw error
   })
@@ -98,7 +98,7 @@ export async function readOwnerRules(file: string, profile?: OwnerProfile): Prom
  */
 export async function readOwnerSettings(dataDir: string, options: OwnerOptions): Promise<LoadedSettings> {
   const file = ownerFile(dataDir, options)
-  await checkNoTeamFolder(file)
+  checkStatePath(file)
   // in this order: what is written between the two is read again at the first look
   const stamp = await stampOf(file)
   return { options, file, stamp, rules: await readOwnerRules(file, options.profile) }
@@ -107,10 +107,8 @@ export async function readOwnerSettings(dataDir: string, options: OwnerOptions):
 /** Replaces the settings whole, after checking them, so that a running node never reads half of them. */
 export async function writeOwnerSettings(file: string, settings: object): Promise<OwnerRules> {
   const rules = rulesOf(settings)
-  await checkNoTeamFolder(file)
+  checkStatePath(file)
   try {
-    // a link of another user could lead to the settings of another worker
-    await checkOwner(dirname(file))
     await replaceFile(file, `${JSON.stringify(settings, undefined, 2)}\n`)
   } catch (error) {
     throw new NightshiftError('NS_E_CONFIG', `${file} cannot be written: ${errorMessage(error)}`, {

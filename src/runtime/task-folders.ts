@@ -8,11 +8,11 @@ import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../fs/disk-reserve.ts'
-import { fileBytes } from '../fs/other-users.ts'
 import { removeFolder } from '../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
 import { APP_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
+import { fileBytes } from '../fs/read-file.ts'
 
 /** A folder of the host, and its path in the sandbox. */
 export interface Mount {

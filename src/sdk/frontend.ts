@@ -1,6 +1,4 @@
 import type { UploadCounter } from './client/uploads.ts'
-import { NightshiftError } from '../model/errors.ts'
-import { TRUSTED, trustIn } from './trusted-folders.ts'
 
 export interface TransferCounter extends UploadCounter {
   /** takes over a count that is kept elsewhere */
@@ -20,11 +18,8 @@ export interface Frontend {
     readonly tell: (text: string, progress?: { readonly done: number; readonly total: number }) => void
     readonly done: () => void
   }
-  /**
-   * Called before the build steps of a directory run outside any sandbox.
-   * @throws NS_E_ISOLATION without approval
-   */
-  readonly approveBuild: (dir: string, of: 'image' | 'packages') => Promise<void>
+  /** Asks a yes/no question. Undefined if nobody can be asked. */
+  readonly confirm: (question: string) => Promise<boolean | undefined>
 }
 
 const ignore = (): void => undefined
@@ -35,11 +30,5 @@ export const UNATTENDED: Frontend = {
   warn: text => process.emitWarning(text),
   transfer: async (_what, _total, work) => await work({ count: data => data, skip: ignore, set: ignore }),
   steps: () => ({ tell: ignore, done: ignore }),
-  approveBuild: async (dir, of) => {
-    const { isTrusted, place } = await trustIn(dir)
-    if (!isTrusted)
-      throw new NightshiftError('NS_E_ISOLATION', `building the ${of} of ${dir} runs its programs without a sandbox`, {
-        remedy: `if you trust who made it, set ${TRUSTED}=${place}`
-      })
-  }
+  confirm: async () => undefined
 }

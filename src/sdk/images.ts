@@ -8,6 +8,7 @@ import { formatReference, parseReference } from '../runtime/images/references.ts
 import { type ErrorCode, NightshiftError } from '../model/errors.ts'
 import { cacheFolder } from '../util/paths.ts'
 import type { Frontend } from './frontend.ts'
+import { approveBuild } from './approval/approve.ts'
 
 type PullLine =
   | { readonly bytes: number; readonly total?: number }
@@ -46,12 +47,12 @@ export function imageTools(frontend: Frontend) {
    */
   async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
     // such a folder is listed even to see whether the image is made, and an untrusted one may be unbounded
-    if (recipe.models.some(({ folder }) => folder !== undefined)) await frontend.approveBuild(recipe.dir, 'image')
+    if (recipe.models.some(({ folder }) => folder !== undefined)) await approveBuild(frontend, recipe.dir, 'image')
     const steps = frontend.steps()
     const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
     try {
       return await builder.build(recipe, async () => {
-        await frontend.approveBuild(recipe.dir, 'image')
+        await approveBuild(frontend, recipe.dir, 'image')
         frontend.say(`making the image ${name}, once`)
       })
     } finally {
@@ -66,7 +67,7 @@ export function imageTools(frontend: Frontend) {
     const { images } = await client.get<{ images: readonly { name: string; id: string }[] }>('/v1/dev/images')
     if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
     // Cached layers needed no approval, but they may be private, and the name may be another image's.
-    await frontend.approveBuild(recipe.dir, 'image')
+    await approveBuild(frontend, recipe.dir, 'image')
     await frontend.transfer(`giving the image ${name} to the coordinator`, image.bytes, async counter => {
       await client.putStream(
         `/v1/dev/images?name=${encodeURIComponent(full)}`,

@@ -10,10 +10,11 @@ import type { Block } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import { checkRelativePath, keptName } from '../model/paths.ts'
-import { checkOwner, makeFolders, withHeldFolder } from '../fs/other-users.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import { addFile } from '../fs/replace-file.ts'
 import type { Frontend } from './frontend.ts'
+import { RootedDir } from '../fs/rooted-dir.ts'
+import { makeDirectory } from '../fs/ownership.ts'
 
 interface PullOptions {
   readonly noun: 'app' | 'engine'
@@ -48,7 +49,7 @@ export async function pullBlock(
   try {
     await writeBlock(client, block, path, options)
   } catch (error) {
-    await withHeldFolder(path, async held => await removeTree(held))
+    await removeTree(path)
     throw error
   }
   return { tag, hash: block.hash, dir }
@@ -56,9 +57,8 @@ export async function pullBlock(
 
 async function createDirectory(path: string): Promise<void> {
   try {
-    await makeFolders(dirname(path))
-    await checkOwner(dirname(path))
-    await withHeldFolder(path, async held => await mkdir(held))
+    await makeDirectory(dirname(path))
+    await mkdir(path)
   } catch (cause) {
     if (cause instanceof NightshiftError) throw cause
     const details = { remedy: 'name a new directory with --out', cause }
@@ -81,10 +81,9 @@ async function writeBlock(
     for (const file of files) {
       const path = keptName(checkRelativePath(file.path))
       if (path !== file.path) frontend.warn(`app/${file.path} is saved as app/${path}, so that git does not load it`)
-      const target = join(dir, 'app', path)
-      await makeFolders(dirname(target))
+      const target = await new RootedDir(dir).prepare(join('app', path))
       const data = counter.count(verifiedContent(client, file, signal))
-      await withHeldFolder(target, async held => await writeFile(held, data, { flag: 'wx' }))
+      await writeFile(target, data, { flag: 'wx' })
     }
   })
   // The manifest comes last, so a killed download is never a valid block.

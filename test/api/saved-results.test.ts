@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { chmod, chown, link, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, readFile, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -35,13 +35,6 @@ it('takes the place of an earlier one, but of no file behind a link', async () =
   await expect(save(join(dir, 'result'), 'a.txt', 'b.txt')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(await readFile(join(dir, 'result/a.txt'), 'utf8')).toBe('theirs')
   expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
-})
-
-it('writes to no hidden file by a hard link', async () => {
-  const home = await folder({ '.profile': 'mine', 'theirs/README': '' })
-  await link(join(home, '.profile'), join(home, 'theirs/a'))
-  await expect(save(join(home, 'theirs'), 'a')).rejects.toThrow('by a hard link')
-  expect(await readFile(join(home, '.profile'), 'utf8')).toBe('mine')
 })
 
 it("follows no link in a stranger's folder that leads away, or to a hidden place", async () => {

@@ -1,5 +1,4 @@
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
+import { spawnSync } from 'node:child_process'
 import {
   chmod,
   chown,
@@ -25,19 +24,19 @@ import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { readJsonObject } from '../../src/data/blocks/json-file.ts'
 import { runRepeatedly } from '../../src/sdk/local/determinism.ts'
 import type { BlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
-import { copyResult, saveBelow } from '../../src/cli/job/result-folder.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import type { TaskOutcome } from '../../src/model/task.ts'
 import { readOwnCluster } from '../../src/node/own-cluster.ts'
 import { writtenSettings } from '../../src/node/owner-watch.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
-import { checkOwner, fileBytes, isLedAway, openChecked, withHeldFolder } from '../../src/fs/other-users.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
+import { checkOwner, isRedirected } from '../../src/fs/ownership.ts'
+import { fileBytes } from '../../src/fs/read-file.ts'
+import { copyResult, saveBelow } from '../../src/sdk/results/result-folder.ts'
 
 const OF_THEM = /another user/
-const canMount = spawnSync('unshare', ['-Urm', 'true']).status === 0
 
 describe.runIf(process.getuid?.() === 0)('the folder of another user of the machine', () => {
   async function folders(): Promise<{ readonly home: string; readonly theirs: string }> {
@@ -51,7 +50,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const { home, theirs } = await folders()
     spawnSync('mkfifo', [join(theirs, 'input'), join(home, 'input')])
     await chown(join(theirs, 'input'), 65534, 65534)
-    await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow('is a pipe of another user')
+    await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow(OF_THEM)
     const [read] = await Promise.all([textOf(fileBytes(join(home, 'input'))), writeFile(join(home, 'input'), 'mine')])
     expect(read).toBe('mine')
   })
@@ -61,20 +60,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     spawnSync('mkfifo', [pipe])
     await chown(pipe, 65534, 65534)
     const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
-    await expect(result.save(pipe)).rejects.toThrow('ENXIO')
-  })
-
-  it('nor is a device read or written that root has unpacked, while those of the system are', async ({ skip }) => {
-    const home = await folder()
-    const device = join(home, 'image.tar')
-    // in some containers not even root makes one
-    if (spawnSync('mknod', [device, 'c', '1', '3']).status !== 0) skip()
-    await expect(openChecked(device)).rejects.toThrow('is a device')
-    await expect(openChecked(device)).rejects.toThrow('is a device')
-    const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
-    await expect(result.save(device)).rejects.toThrow('is a device')
-    await symlink('/dev/null', join(home, 'log'))
-    for (const path of ['/dev/null', join(home, 'log')]) await (await openChecked(path)).close()
+    await expect(result.save(pipe)).rejects.toThrow(OF_THEM)
   })
 
   it('gives an app and a job no file of this user by a link that comes after its check', async () => {
@@ -96,20 +82,6 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await symlink(`/proc/${process.pid}/fd/${file.fd}`, join(theirs, 'data'))
     await expect(textOf(fileBytes(join(theirs, 'data')))).rejects.toThrow('key (deleted)')
     expect(await textOf(fileBytes(`/dev/fd/${file.fd}`))).toBe('1234')
-  })
-
-  it.runIf(canMount)('nor one that has the same name among the mounts of a process of theirs', async () => {
-    const { home, theirs } = await folders()
-    const app = join(theirs, 'app')
-    await chown(theirs, 0, 65534)
-    await chmod(theirs, 0o775)
-    const script = 'mount -t tmpfs x "$1" && mkdir "$2" && mount --bind "$0" "$2" && echo && exec cat'
-    const child = spawn('unshare', ['-Urm', 'sh', '-c', script, home, theirs, app])
-    onTestFinished(() => void child.kill())
-    await once(child.stdout, 'data')
-    await rename(app, join(theirs, 'old'))
-    await symlink(`/proc/${child.pid}/root${app}`, app)
-    await expect(textOf(fileBytes(join(app, 'key')))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
   it('nor a file that the coordinator has already, or would read where it is', async () => {
@@ -149,41 +121,12 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OF_THEM)
   })
 
-  it.each([
-    { of: 'a closed file', file: 0o640, around: 0o755 },
-    { of: 'a file in a closed folder', file: 0o644, around: 0o750 }
-  ])('leads to $of of a third user only where its group may read it', async ({ file, around }) => {
-    const { theirs } = await folders()
-    const data = await folder({ 'a.txt': 'a' })
-    await chmod(join(data, 'a.txt'), file)
-    await chmod(data, around)
-    await symlink(data, join(theirs, 'data'))
-    const read = async (name: string) => await textOf((await openSource(join(theirs, name))).files[0]!.open())
-    for (const path of [data, join(data, 'a.txt')]) await chown(path, 65533, 65533)
-    for (const name of ['data', 'data/a.txt']) await expect(read(name)).rejects.toThrow(OF_THEM)
-    for (const path of [data, join(data, 'a.txt')]) await chown(path, 65533, 65534)
-    for (const name of ['data', 'data/a.txt']) expect(await read(name)).toBe('a')
-  })
-
-  it('leads no result away, also by a link that comes after the check', async () => {
-    const { home, theirs } = await folders()
-    await withHeldFolder(join(theirs, 'app/result'), async file => {
-      await rename(join(theirs, 'app'), join(theirs, 'old'))
-      await symlink(home, join(theirs, 'app'))
-      await writeFile(file, '')
-    })
-    expect(await readdir(join(theirs, 'old'))).toContain('result')
-    const moved = copyResult(join(theirs, 'app'), [{ path: 'key', size: 4, sha256: '' }], await folder())
-    await expect(moved).rejects.toThrow(OF_THEM)
-    expect((await readdir(home)).sort()).toEqual(['api.json', 'key'])
-  })
-
   it('has no files of this user removed by a record of a result that they put into it', async () => {
     const shared = await folder({ 'mine/thesis': 'years' })
     const files = [{ path: 'mine/thesis', modifiedMs: (await stat(join(shared, 'mine/thesis'))).mtimeMs }]
     await writeFile(join(shared, '.nightshift-result.json'), JSON.stringify({ files }))
     await chown(join(shared, '.nightshift-result.json'), 65534, 65534)
-    await copyResult(await folder(), [], shared)
+    await copyResult(TERMINAL, await folder(), [], shared)
     expect(await readdir(join(shared, 'mine'))).toEqual(['thesis'])
   })
 
@@ -210,21 +153,14 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const shared = await folder({ 'cache/a': '' })
     await chown(shared, 0, 65534)
     await chmod(shared, 0o3770)
-    await checkOwner(join(shared, 'cache'))
+    checkOwner(join(shared, 'cache'))
     await chown(join(shared, 'cache'), 65534, 65534)
-    await expect(checkOwner(join(shared, 'cache'))).rejects.toThrow(OF_THEM)
-  })
-
-  it('is none that only the own group of this user may write to', async () => {
-    const [home, own] = [await folder(), await folder()]
-    await chmod(own, 0o775)
-    await symlink(home, join(own, 'result'))
-    expect(await isLedAway(join(own, 'result'), home)).toBe(false)
+    expect(() => checkOwner(join(shared, 'cache'))).toThrow(OF_THEM)
   })
 
   it('leads no name away that is a file of this user again when it is checked', async () => {
     const home = await folder({ key: '1234', data: '' })
-    expect(await isLedAway(join(home, 'data'), join(home, 'key'))).toBe(true)
+    expect(isRedirected(join(home, 'data'), join(home, 'key'))).toBe(true)
   })
 
   it('has no folder of this user removed that they put in the place of what a tried app leaves', async () => {

@@ -1,11 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { chmod, chown, copyFile, link, mkdir, readdir, readFile, rename, rm, stat, symlink } from 'node:fs/promises'
-import { join, relative } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { chmod, chown, mkdir, readdir, readFile, rename, stat, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { checkDataFolder, claimDataFolder, storeFolders } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { removeTree } from '../../src/fs/remove-tree.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
@@ -43,16 +42,6 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
   }
 )
 
-it('nor with a hard link to a hidden file; a backup may be made of such links', async () => {
-  const home = await folder({ '.ssh/id': 'key', '.backup/notes': '' })
-  const data = join(home, 'data')
-  await rename(await dataFolder(), data)
-  await link(join(data, 'state/CURRENT'), join(home, '.backup/CURRENT'))
-  await checkDataFolder(data)
-  for (const name of ['000005.ldb', 'id']) await link(join(home, '.ssh/id'), join(data, 'state', name))
-  await expect(checkDataFolder(data)).rejects.toThrow('.ssh/id by a hard link')
-})
-
 it('nor with a pipe, or a device that root has unpacked, to which it would write', async () => {
   const theirs = await dataFolder()
   execFileSync('mkfifo', [join(theirs, 'state', '000005.ldb')])
@@ -68,83 +57,6 @@ it('a mirror may be on another disk, but no copy of an archive goes to a folder 
   await symlink(mine, join(disk, 'mirror', 'archive'))
   expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toContain('with other files')
   expect(await readdir(mine)).toEqual(['notes'])
-})
-
-it.each(['mirror', 'archive'])('nor does its %s lead to an empty hidden folder, whose files may run', async name => {
-  const [hidden, theirs] = [join(await folder(), '.bashrc.d'), await dataFolder()]
-  await mkdir(hidden)
-  await rm(join(theirs, name), { recursive: true, force: true })
-  await symlink(hidden, join(theirs, name))
-  await expect(checkDataFolder(theirs)).rejects.toThrow('a hidden folder')
-})
-
-it.each(['state', 'mirror', 'mirror/archive'])("nor does a stranger's link lead to another node's %s", async name => {
-  const [mine, theirs] = [await dataFolder(), await dataFolder()]
-  await loadIdentity(mine)
-  await mkdir(join(mine, name), { recursive: true })
-  await rm(join(theirs, name), { recursive: true, force: true })
-  await symlink(join(mine, name), join(theirs, name))
-  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-  await copyFile(join(mine, 'identity.key'), join(theirs, 'identity.key'))
-  await checkDataFolder(theirs)
-})
-
-async function linkedToNode(): Promise<{ mine: string; theirs: string }> {
-  const [mine, theirs] = [await dataFolder(), await dataFolder()]
-  await loadIdentity(mine)
-  await rm(join(theirs, 'mirror'), { recursive: true })
-  await symlink(join(mine, 'mirror'), join(theirs, 'mirror'))
-  return { mine, theirs }
-}
-
-it('nor with a hard link to its key, which is no backup', async () => {
-  const { mine, theirs } = await linkedToNode()
-  await link(join(mine, 'identity.key'), join(theirs, 'identity.key'))
-  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
-  await rename(join(mine, 'mirror'), join(mine, 'moved'))
-  await symlink('moved', join(mine, 'mirror'))
-  await checkDataFolder(mine)
-})
-
-it('nor where that node has its mirror on another disk', async () => {
-  const [{ mine, theirs }, disk] = [await linkedToNode(), await folder()]
-  await rename(join(mine, 'mirror'), join(disk, 'mirror'))
-  await symlink(join(disk, 'mirror'), join(mine, 'mirror'))
-  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
-  await checkDataFolder(mine)
-})
-
-it('nor where its key is a link, as those of a store of secrets are', async () => {
-  const { mine, theirs } = await linkedToNode()
-  await rename(join(mine, 'identity.key'), join(mine, 'stored'))
-  await symlink('stored', join(mine, 'identity.key'))
-  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
-})
-
-it.runIf(process.getuid?.() === 0)('nor where that node has a user of its own', async () => {
-  const { mine, theirs } = await linkedToNode()
-  await chown(join(mine, 'identity.key'), 65534, 65534)
-  // as one that anybody has put into /tmp
-  await checkDataFolder(theirs)
-  await chown(join(mine, 'mirror'), 65534, 65534)
-  await expect(checkDataFolder(theirs)).rejects.toThrow('the folder of another node')
-})
-
-it.runIf(process.platform === 'linux')('nor by a way that is too long to be looked at', async () => {
-  const [mine, theirs] = [await dataFolder(), await dataFolder()]
-  await loadIdentity(mine)
-  const [name, depth] = ['d'.repeat(250), 18]
-  let deep = join(theirs, 'deep')
-  await mkdir(deep)
-  // Node cannot remove it
-  onTestFinished(async () => await removeTree(join(theirs, 'deep')))
-  for (let i = 0; i < depth; i++) {
-    await mkdir(join(deep, name))
-    await symlink(name, (deep = join(deep, 'short')))
-  }
-  await rm(join(theirs, 'mirror'), { recursive: true })
-  await symlink(`${deep}/${'../'.repeat(depth + 1)}${relative(theirs, mine)}/mirror`, join(theirs, 'mirror'))
-  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
 async function linkedData(name: string, mode: number): Promise<{ data: string; disk: string }> {

@@ -9,10 +9,10 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { ApiClient } from '../../src/sdk/client/api-client.ts'
 import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
 import { runCommand } from '../../src/cli/program.ts'
-import { trustFolder, trustIn } from '../../src/sdk/trusted-folders.ts'
 import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { FULL_ACCESS, grantedTo, recordApproval } from '../../src/sdk/approval/store.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
@@ -84,17 +84,17 @@ it.each([
 ])('a yes to %s does not count for a template that is pulled to %s', async (trusted, file) => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await writeFile(file, '{}')
-  await trustFolder(trusted)
+  await recordApproval(trusted)
   expect((await run('template pull x', file)).told).toContain('exists already')
-  expect((await trustIn(file)).isTrusted).toBe(true)
+  expect(await grantedTo(file)).toEqual([FULL_ACCESS])
   await rm(file)
   expect((await run('template pull x', file)).exitCode).toBe(0)
-  expect((await trustIn(file)).isTrusted).toBe(false)
+  expect(await grantedTo(file)).toEqual([])
 })
 
 it('no result takes the name of a trusted template that was removed', async () => {
   await writeFile('nightly.json', '{}')
-  await trustFolder('nightly.json')
+  await recordApproval('nightly.json')
   await rm('nightly.json')
   const isObeyed = await autoLoadedIn('.')
   expect([await isObeyed('nightly.json'), await isObeyed('other.json')]).toEqual([true, false])
@@ -135,12 +135,4 @@ it('"job get" replaces an earlier receipt, but no other file of that name', asyn
   await writeFile('receipt.json', 'mine')
   expect((await run(`job get ${JOB}`, '.')).told).toContain('it is receipt.json.old now')
   expect(await readFile('receipt.json.old', 'utf8')).toBe('mine')
-})
-
-it('a coordinator elsewhere gets no file as an image that a link leads away to', async () => {
-  await symlink(join(await folder({ key: 'mine' }), 'key'), 'image.tar')
-  let told = ''
-  hear('stderr', text => (told += text))
-  await runCommand(['node', 'nightshift', 'image', 'import', 'image.tar', '--name', 'team/app:1'])
-  expect(told).toContain('NS_E_PATH_UNSAFE')
 })

@@ -2,11 +2,11 @@ import { chmod, chown, lchown, readdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { errorMessage } from '../../src/model/errors.ts'
-import { fileText } from '../../src/fs/other-users.ts'
 import { saveNamed } from '../../src/fs/replace-file.ts'
 import { streamOf } from '../support/bytes.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
+import { fileText } from '../../src/fs/read-file.ts'
 
 async function theirLinkTo(place: string): Promise<string> {
   const shared = await folder()
@@ -52,10 +52,10 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
       ['app', 'new', join(mine, 'app'), '--requirements', link],
       ['image', 'import', link, '--name', 'team/app:1', '--data', mine]
     ])
-      expect.soft((await nightshift(...words)).stderr).toContain("by way of another user's folder or link")
+      expect.soft((await nightshift(...words)).stderr).toContain('NS_E_PATH_UNSAFE')
   })
 
-  it('leads to the file of a group only if they are in it, and not by the group that a drop box gave it', async () => {
+  it('exposes no file that only a group may read', async () => {
     const team = await folder({ file: 'secret' })
     await Promise.all([chmod(team, 0o755), chmod(join(team, 'file'), 0o640)])
     const link = await theirLinkTo(team)
@@ -63,7 +63,7 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
       await Promise.all([chown(join(team, 'file'), 4321, gid), lchown(link, 65534, gid)])
       return await fileText(join(link, 'file'))
     }
-    expect(await readAs(65534)).toBe('secret')
+    await expect(readAs(65534)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
     await expect(readAs(4321)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 

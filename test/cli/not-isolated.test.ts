@@ -6,12 +6,13 @@ import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 it("a stranger's app runs in no test cluster that cannot isolate it before its user trusts it", async () => {
   // there is no bubblewrap, and what other tests found out about this machine is forgotten
   vi.stubEnv('PATH', '')
   vi.resetModules()
-  const { requireTrustToRun } = await import('../../src/cli/consent.ts')
+  const { approveForCluster } = await import('../../src/sdk/approval/unsandboxed.ts')
   const { runCommand } = await import('../../src/cli/program.ts')
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
@@ -31,7 +32,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'python-wasm' }
   const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.py': '' }))
   type('n\n')
-  await expect(requireTrustToRun(['lines', app])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(approveForCluster(TERMINAL, ['lines', app])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('can do everything you can')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const data = ['--data', join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')]
@@ -55,16 +56,16 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
   const stock = { ...manifest, platform: 'docker', platform_config: { container: 'python:3', allow_wasm: true } }
   const disguised = await readBlock(await folder({ 'manifest.json': stock, 'app/main.py': '' }))
   type('n\n')
-  await expect(requireTrustToRun([disguised])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(approveForCluster(TERMINAL, [disguised])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   type('y\n')
-  await requireTrustToRun([app])
-  await requireTrustToRun([app])
+  await approveForCluster(TERMINAL, [app])
+  await approveForCluster(TERMINAL, [app])
 })
 
 it.runIf((await detectIsolation()) === 'namespaces')(
   'a test cluster isolates apps or has them asked for, whatever has become of bubblewrap since its start',
   async () => {
-    const { requireTrustToSend } = await import('../../src/cli/consent.ts')
+    const { approveForCluster } = await import('../../src/sdk/approval/unsandboxed.ts')
     const { clusterDown, clusterStop, clusterUp, localNetwork } = await import('../../src/cluster/cluster.ts')
     vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
     onTestFinished(() => {
@@ -74,7 +75,8 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', entrypoint: 'main.sh' }
     const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
     const dir = await folder()
-    const send = async (): Promise<void> => await requireTrustToSend({ dataDir: join(dir, 'coordinator') }, [app])
+    const send = async (): Promise<void> =>
+      await approveForCluster(TERMINAL, [app], { dataDir: join(dir, 'coordinator') })
     const path = process.env['PATH']
     vi.stubEnv('PATH', '')
     vi.resetModules()

@@ -9,9 +9,10 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
-import { folderBelow, copyResult, saveFiles, saveResult } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
+import { copyResult, folderBelow, saveFiles, saveResult } from '../../src/sdk/results/result-folder.ts'
 
 /** Results by job; a file's content is its path and job. */
 const RESULTS: Readonly<Record<string, readonly string[]>> = {
@@ -74,42 +75,42 @@ afterEach(async () => {
 })
 
 it('a result that was closed to other users stays so when the next one comes', async () => {
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   await chmod(join(dir, 'total.txt'), 0o600)
-  await saveResult(client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir)
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
 it('so does one of an app that is tried', async () => {
   const from = await folder({ 'total.txt': '1' })
   const files = [{ path: 'total.txt', size: 1, sha256: createHash('sha256').update('1').digest('hex') }]
-  await copyResult(from, files, dir)
+  await copyResult(TERMINAL, from, files, dir)
   await chmod(join(dir, 'total.txt'), 0o600)
-  await copyResult(from, files, dir)
+  await copyResult(TERMINAL, from, files, dir)
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
 it("a result never takes the place of its user's own file", async () => {
   await writeFile(join(dir, 'total.txt'), 'precious')
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of monday')
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('precious')
   expect(told).toContain('total.txt.old')
   await writeFile(join(dir, 'total.txt'), 'corrected by hand')
-  await saveResult(client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir)
   expect(await readFile(join(dir, 'total.txt.old-2'), 'utf8')).toBe('corrected by hand')
 })
 
 it('nor of one that it had set aside', async () => {
   await writeFile(join(dir, 'notes.txt'), 'precious')
-  await saveResult(client, 'unsorted', dir)
+  await saveResult(TERMINAL, client, 'unsorted', dir)
   expect(await readFile(join(dir, 'notes.txt.old.old'), 'utf8')).toBe('precious')
 })
 
 it('nor of one that its user writes while the coordinator holds the result back', async () => {
   const files = await client.jobs.outputs('parts')
   server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
-  await saveFiles(client, 'parts', files, dir)
+  await saveFiles(TERMINAL, client, 'parts', files, dir)
   expect(await readFile(join(dir, 'tail.old'), 'utf8')).toBe('mine')
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('tail of parts')
 })
@@ -118,42 +119,44 @@ it('such a file does not count as a result when the coordinator breaks off', asy
   const files = await client.jobs.outputs('parts')
   server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
   const wrong = { path: 'wrong', size: 1, sha256: '0'.repeat(64) }
-  await expect(saveFiles(client, 'parts', [wrong, ...files], dir)).rejects.toMatchObject({ code: 'NS_E_BLOB_CORRUPT' })
-  await saveResult(client, 'tuesday', dir)
+  await expect(saveFiles(TERMINAL, client, 'parts', [wrong, ...files], dir)).rejects.toMatchObject({
+    code: 'NS_E_BLOB_CORRUPT'
+  })
+  await saveResult(TERMINAL, client, 'tuesday', dir)
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('mine')
 })
 
 it('nor does one that has come, and that its user writes while the coordinator holds the rest back', async () => {
   const files = await client.jobs.outputs('tuesday')
   server.once('request', () => server.once('request', () => writeFileSync(join(dir, 'total.txt'), 'mine')))
-  await saveFiles(client, 'tuesday', files, dir)
-  await saveResult(client, 'monday', dir)
+  await saveFiles(TERMINAL, client, 'tuesday', files, dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('mine')
 })
 
 it('a file of the user stays theirs when a result has the same, as an app can have of its input', async () => {
   await mkdir(join(dir, 'old'))
   for (const path of ['total.txt', 'old/3.txt']) await writeFile(join(dir, path), `${path} of monday`)
-  await saveResult(client, 'monday', dir)
-  await saveResult(client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir)
   expect(await readFile(join(dir, 'old/3.txt'), 'utf8')).toBe('old/3.txt of monday')
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('total.txt of monday')
 })
 
 it('what came before a break, and the result before it, are not taken for files of the user', async () => {
-  await saveResult(client, 'monday', dir)
-  await expect(saveResult(client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
-  await saveResult(client, 'parts', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
+  await expect(saveResult(TERMINAL, client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
+  await saveResult(TERMINAL, client, 'parts', dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
 it('a folder that is used every night holds the last result, and what its user put there', async () => {
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   expect(told).toBe('')
   await writeFile(join(dir, 'parts', '2.txt'), 'corrected by hand')
   await writeFile(join(dir, 'notes.txt'), 'mine')
 
-  await saveResult(client, 'tuesday', dir)
+  await saveResult(TERMINAL, client, 'tuesday', dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'parts', 'total.txt'])
   expect((await readdir(join(dir, 'parts'))).sort()).toEqual(['1.txt', '2.txt'])
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of tuesday')
@@ -166,12 +169,12 @@ it('a result cannot have other files of its folder removed', async () => {
   await writeFile(mine, 'mine')
   const { mtimeMs } = await stat(mine)
   forgedRecord = JSON.stringify({ job: 'x', files: [{ path: 'notes.txt', modifiedMs: mtimeMs }] })
-  await saveResult(client, 'forged', dir)
+  await saveResult(TERMINAL, client, 'forged', dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
 })
 
 it('a result cannot keep later ones out of its folder', async () => {
-  for (const job of ['blocking', 'parts']) await saveResult(client, job, dir)
+  for (const job of ['blocking', 'parts']) await saveResult(TERMINAL, client, job, dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
@@ -196,62 +199,62 @@ it('an app that is tried cannot have other files of its folder removed', async (
   await writeFile(join(dir, '.nightshift-result.json'), JSON.stringify(kept))
   const made = await folder({ '.nightshift-result.json': record, 'total.txt': 'theirs' })
   const files = ['.nightshift-result.json', 'total.txt'].map(path => ({ path, size: 1, sha256: '' }))
-  await copyResult(made, files, dir)
+  await copyResult(TERMINAL, made, files, dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
 })
 
 it('a result puts hidden files into a folder of its own only', async () => {
   await writeFile(join(dir, 'notes.txt'), 'mine')
-  await expect(saveResult(client, 'hidden', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResult(TERMINAL, client, 'hidden', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readdir(dir)).toEqual(['notes.txt'])
   await rm(join(dir, 'notes.txt'))
-  await saveResult(client, 'hidden', dir)
+  await saveResult(TERMINAL, client, 'hidden', dir)
   await writeFile(join(dir, 'notes.txt'), 'mine')
-  await saveResult(client, 'hidden', dir)
+  await saveResult(TERMINAL, client, 'hidden', dir)
 })
 
 it('a result does not make a folder its own by naming all that is in it', async () => {
   const home = await folder({ '.bashrc': 'mine', 'notes.txt': 'mine', 'photos/1.jpg': 'mine' })
-  await expect(saveResult(client, 'guessed', home)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResult(TERMINAL, client, 'guessed', home)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(home, '.bashrc'), 'utf8')).toBe('mine')
 })
 
 it('nor by taking the files there for folders', async () => {
   await writeFile(join(dir, 'notes.txt'), 'mine')
-  await expect(saveResult(client, 'folders', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResult(TERMINAL, client, 'folders', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readdir(dir)).toEqual(['notes.txt'])
 })
 
 it('a download with hidden files goes on after a break', async () => {
   await writeFile(join(dir, 'total.txt'), 'total.txt of hidden')
-  await saveResult(client, 'hidden', dir)
+  await saveResult(TERMINAL, client, 'hidden', dir)
   expect(await readdir(dir)).toContain('sub')
 })
 
 it('git runs nothing that a result brings, when its user enters the folder', async () => {
-  await saveResult(client, 'repository', dir)
+  await saveResult(TERMINAL, client, 'repository', dir)
   expect((await readdir(join(dir, '.git.off'))).sort()).toEqual(['HEAD.off', 'config', 'refs'])
   expect(told).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
   const made = await folder({ HEAD: 'theirs', 'refs/a': 'theirs' })
   const files = ['HEAD', 'refs/a'].map(path => ({ path, size: 6, sha256: '' }))
-  await copyResult(made, files, join(dir, 'tried'))
+  await copyResult(TERMINAL, made, files, join(dir, 'tried'))
   expect(await readdir(join(dir, 'tried'))).toContain('HEAD.off')
 })
 
 it('nor when its user makes a repository of the folder, which keeps the settings that are there', async () => {
-  await saveResult(client, 'settings', dir)
+  await saveResult(TERMINAL, client, 'settings', dir)
   expect(await readdir(dir)).not.toContain('.git')
   expect(await readdir(join(dir, '.git.off'))).toEqual(['config'])
 })
 
 it('two results do not make a repository together', async () => {
-  await saveResult(client, 'begun', dir).catch(() => undefined)
-  await saveResult(client, 'finished', dir)
+  await saveResult(TERMINAL, client, 'begun', dir).catch(() => undefined)
+  await saveResult(TERMINAL, client, 'finished', dir)
   expect(await readdir(dir)).not.toContain('HEAD')
 })
 
 it('nor by a head, which is a HEAD on some disks of any system', async () => {
-  await saveResult(client, 'parts', dir)
+  await saveResult(TERMINAL, client, 'parts', dir)
   expect(await readdir(dir)).not.toContain('head')
 })
 
@@ -261,12 +264,12 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   // names under which files are written before they are whole
   for (const name of [`total.txt.${sha256.slice(0, 12)}.part`, '.nightshift-result.json.new'])
     await symlink(join(home, '.profile'), join(dir, name))
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(join(home, '.profile'), 'utf8')).toBe('mine')
 
   await rm(join(dir, 'parts'), { recursive: true })
   await symlink(home, join(dir, 'parts'))
-  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
 
@@ -274,13 +277,15 @@ it('nor is one added to a file of the user by a hard link, which tar makes too',
   const profile = join(await folder({ '.profile': 'mine' }), '.profile')
   const sha256 = createHash('sha256').update('total.txt of monday').digest('hex')
   await link(profile, join(dir, `total.txt.${sha256.slice(0, 12)}.part`))
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(profile, 'utf8')).toBe('mine')
 })
 
 it('a hash that is made up has no unfinished download of another program removed', async () => {
   await writeFile(join(dir, 'film.mp4.part'), 'mine')
-  await expect(saveFiles(client, 'monday', [{ path: 'film', size: 0, sha256: 'mp4' }], dir)).rejects.toThrow('hash')
+  await expect(saveFiles(TERMINAL, client, 'monday', [{ path: 'film', size: 0, sha256: 'mp4' }], dir)).rejects.toThrow(
+    'hash'
+  )
   expect(await readFile(join(dir, 'film.mp4.part'), 'utf8')).toBe('mine')
 })
 
@@ -288,7 +293,7 @@ it("a record that came with a stranger's folder makes no file there a result", a
   const record = { files: [{ path: '.git/config', modifiedMs: 1 }] }
   const clone = await folder({ '.git/config': 'mine', '.nightshift-result.json': record })
   const made = await folder({ '.git/config': 'theirs' })
-  const moved = copyResult(made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
+  const moved = copyResult(TERMINAL, made, [{ path: '.git/config', size: 6, sha256: '' }], clone)
   await expect(moved).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
@@ -296,7 +301,7 @@ it("a record that came with a stranger's folder makes no file there a result", a
 it('nor by a link that leads nowhere until the result has made a folder', async () => {
   const clone = await folder({ '.git/config': 'mine' })
   await symlink('new/../.git', join(clone, 'link'))
-  await expect(saveResult(client, 'opening', clone)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await expect(saveResult(TERMINAL, client, 'opening', clone)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
@@ -304,7 +309,7 @@ it('nor by a link whose name the result of a chunk spells in another way', async
   const clone = await folder({ '.git/config': 'mine' })
   await symlink('.git', join(clone, '\u00e9'))
   const files = (await client.jobs.outputs('opening')).slice(1).map(file => ({ ...file, path: 'e\u0301/config' }))
-  await expect(saveFiles(client, 'opening', files, clone)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveFiles(TERMINAL, client, 'opening', files, clone)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
@@ -328,8 +333,10 @@ it.runIf(process.platform === 'linux')(
 it('several at once go to a disk behind a link, once a script has named a folder there itself', async () => {
   const disk = await folder({ 'lost+found/1': '', '.DS_Store': '' })
   await symlink(disk, join(dir, 'disk'))
-  await saveResult(client, 'monday', join(disk, 'first'))
-  await Promise.all([...'abcdefgh'].map(async name => await saveResult(client, 'tuesday', join(dir, 'disk', name))))
+  await saveResult(TERMINAL, client, 'monday', join(disk, 'first'))
+  await Promise.all(
+    [...'abcdefgh'].map(async name => await saveResult(TERMINAL, client, 'tuesday', join(dir, 'disk', name)))
+  )
 })
 
 it.runIf(process.getuid?.() === 0)(
@@ -339,8 +346,10 @@ it.runIf(process.getuid?.() === 0)(
     await mkdir(join(dir, 'out'))
     await chown(join(dir, 'out'), 65534, 65534)
     for (const name of ['out', 'out/monday'])
-      await expect(saveResult(client, 'monday', join(dir, name))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-    await saveResult(client, 'monday', join(dir, 'mine'))
+      await expect(saveResult(TERMINAL, client, 'monday', join(dir, name))).rejects.toMatchObject({
+        code: 'NS_E_PATH_UNSAFE'
+      })
+    await saveResult(TERMINAL, client, 'monday', join(dir, 'mine'))
   }
 )
 
@@ -348,19 +357,19 @@ it.runIf(process.getuid?.() === 0)('nor where the shared folder itself is named,
   const refused = { code: 'NS_E_PATH_UNSAFE' }
   const record = join(dir, '.nightshift-result.json')
   await chmod(dir, 0o1777)
-  await saveResult(client, 'monday', dir)
+  await saveResult(TERMINAL, client, 'monday', dir)
   // one of the result before, made again by them
   await chown(join(dir, 'old'), 65534, 65534)
-  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
   await chown(join(dir, 'old'), 0, 0)
   await chown(record, 65534, 65534)
-  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
   expect(await readdir(join(dir, 'old'))).toEqual(['3.txt'])
   await rm(record)
   await chown(join(dir, 'parts'), 65534, 65534)
-  await expect(saveResult(client, 'tuesday', dir)).rejects.toMatchObject(refused)
+  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
   const link = join(await folder(), 'out')
   await mkdir(join(dir, 'parts/out'))
   await symlink(join(dir, 'parts/out'), link)
-  await expect(saveResult(client, 'tuesday', link)).rejects.toMatchObject(refused)
+  await expect(saveResult(TERMINAL, client, 'tuesday', link)).rejects.toMatchObject(refused)
 })

@@ -3,8 +3,9 @@ import { hash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import { downloadFiles } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
+import { downloadFiles } from '../../src/sdk/results/result-folder.ts'
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   'a result that a full disk cuts off is not called false',
@@ -15,6 +16,6 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
     const data = Buffer.alloc(100_000)
     const client = { download: async () => Readable.from([data]) } as unknown as Nightshift
     const file = { path: 'a', size: data.length, sha256: hash('sha256', data) }
-    await expect(downloadFiles(client, [file], dir, 'the result')).rejects.toThrow('no space')
+    await expect(downloadFiles(TERMINAL, client, [file], dir, 'the result')).rejects.toThrow('no space')
   }
 )

@@ -6,8 +6,9 @@ import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { afterEach, expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import { downloadFiles, unfinishedName } from '../../src/cli/job/result-folder.ts'
 import { folder } from '../support/folder.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
+import { downloadFiles, unfinishedName } from '../../src/sdk/results/result-folder.ts'
 
 // What another user can do in a folder that they may write to, at the worst moment.
 
@@ -48,6 +49,6 @@ it('a download that was begun goes on in no file that a link leads to', async ()
   const begun = unfinishedName('b', FILE)
   const out = await folder({ [begun]: '#' })
   afterLook('lstat', join(out, begun), async () => await swap(join(out, begun), keys))
-  await expect(downloadFiles(client, [FILE], out, 'it')).rejects.toThrow(begun)
+  await expect(downloadFiles(TERMINAL, client, [FILE], out, 'it')).rejects.toThrow(begun)
   expect(await readFile(keys, 'utf8')).toBe('mine')
 })

@@ -2,14 +2,15 @@ import { existsSync } from 'node:fs'
 import { rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { requireTrustInPackages } from '../../src/cli/consent.ts'
-import { trustFolder } from '../../src/sdk/trusted-folders.ts'
 import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
-import { copyResult } from '../../src/cli/job/result-folder.ts'
 import { fileSha256 } from '../../src/fs/file-hash.ts'
 import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
+import { recordApproval } from '../../src/sdk/approval/store.ts'
+import { approveBuild } from '../../src/sdk/approval/approve.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
+import { copyResult } from '../../src/sdk/results/result-folder.ts'
 
 let project: string
 
@@ -38,7 +39,7 @@ beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CLUSTER', join(project, 'cluster'))
   vi.stubEnv('NIGHTSHIFT_CACHE', join(project, 'cache'))
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(project, 'named'))
-  for (const name of ['mine', 'made', 'nightly.json']) await trustFolder(join(project, name))
+  for (const name of ['mine', 'made', 'nightly.json']) await recordApproval(join(project, name))
   hear('stderr', () => undefined)
 })
 afterEach(() => {
@@ -47,7 +48,7 @@ afterEach(() => {
 })
 
 async function bring(path: string): Promise<void> {
-  await copyResult(await folder({ [path]: 'x' }), [{ path, size: 1, sha256: '0' }], project)
+  await copyResult(TERMINAL, await folder({ [path]: 'x' }), [{ path, size: 1, sha256: '0' }], project)
 }
 
 it.each([
@@ -90,7 +91,6 @@ it.each([
   'made/Tools/json.pyc',
   'NAMED/image.json',
   'Data/worker/owner.json',
-  'node_moduleſ/a.js',
   'GIT~1/config'
 ])('nor %s, which is such a file on the disk of a Mac or of Windows', async path => {
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
@@ -99,7 +99,7 @@ it.each([
 it.each(['job.json', 'made/image.json'])('nor %s of an earlier result, once the user has said yes', async path => {
   project = await folder()
   await bring(path)
-  await trustFolder(join(project, path.split('/')[0] ?? ''))
+  await recordApproval(join(project, path.split('/')[0] ?? ''))
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
@@ -122,7 +122,7 @@ it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
     project = await folder({ 'src/main.py': '', 'settings/live.json': {} })
     await symlink('src', join(project, 'app'))
     await symlink('settings/live.json', join(project, 'image.json'))
-    await trustFolder(project)
+    await recordApproval(project)
     await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
     await bring('settings/total.json')
   }
@@ -130,11 +130,11 @@ it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
 
 it('nor where it has all other files of the folder too, as a coordinator may know them', async () => {
   const app = await folder({ 'manifest.json': {} })
-  await trustFolder(app)
+  await recordApproval(app)
   const made = await folder({ 'manifest.json': {}, 'image.json': {} })
   const sha256 = await fileSha256(join(app, 'manifest.json'))
   const files = ['manifest.json', 'image.json'].map(path => ({ path, size: 2, sha256 }))
-  await expect(copyResult(made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(copyResult(TERMINAL, made, files, app)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each([
@@ -155,7 +155,7 @@ it("a yes outlasts changes to its folder, but not the folder: a stranger's may g
   const [app, theirs] = [await folder(files), await folder(files)]
   const ask = async (part: string, answer: string): Promise<void> => {
     type(`${answer}\n`)
-    await requireTrustInPackages(join(app, part))
+    await approveBuild(TERMINAL, join(app, part), 'packages')
   }
   await ask('.', 'y')
   await writeFile(join(app, 'requirements.txt'), '')

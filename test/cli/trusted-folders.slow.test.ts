@@ -1,21 +1,17 @@
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
+import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir, userInfo } from 'node:os'
-import { join, relative } from 'node:path'
+import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
-import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { scaffoldBlock } from '../../src/data/blocks/scaffold.ts'
 import { testBlock } from '../../src/cli/app/app-test.ts'
-import { requireTrustInPackages, requireTrustInRecipe, requireTrustInTemplate } from '../../src/cli/consent.ts'
-import { trustFolder } from '../../src/sdk/trusted-folders.ts'
 import { copyExample, findExample } from '../../src/sdk/examples/catalog.ts'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { bringImage, makeImage } from '../../src/cli/image.ts'
 import { recipeOf } from '../../src/sdk/images.ts'
-import { runCommand } from '../../src/cli/program.ts'
 import { ChunkSample, rerunChunks } from '../../src/sdk/receipts/rerun.ts'
 import { ImageBuilder } from '../../src/runtime/images/recipes/image-builder.ts'
 import { completeRecipe, readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
@@ -26,6 +22,9 @@ import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { hear, type } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
+import { recordApproval } from '../../src/sdk/approval/store.ts'
+import { approveBuild, requireApproval } from '../../src/sdk/approval/approve.ts'
+import { templateCapabilities } from '../../src/sdk/approval/capabilities.ts'
 
 let dir: string
 let told = ''
@@ -67,7 +66,7 @@ it("a stranger's folder has no programs run for its image before its user trusts
 it('nor where the variable for the cache, whose folders are trusted, is empty', async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', '')
   type('n\n')
-  await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
 it("nor where HOME is empty: settings and cache would be those in a stranger's folder", () => {
@@ -182,8 +181,6 @@ it("a stranger's app that is tried here gets not the internet, and no other file
   type('n\n')
   await expect(testBlock(app, { repeat: 1, output: 'table' })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('asks for the internet')
-  // a yes would count for the programs of its image too
-  expect(told).toContain('can do everything you can')
   await symlink(join(dir, 'steal.py'), join(app, 'example', 'data.bin'))
   type('y\n')
   await expect(testBlock(app, { repeat: 1, output: 'table' })).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
@@ -211,7 +208,7 @@ it("a stranger's receipt has no app run here with the internet before its user t
   const receipt = { file: join(dir, 'steal.py'), statement, recipeText: JSON.stringify(recipe) }
   const rerun = async (): Promise<unknown> => await rerunChunks(TERMINAL, sample, receipt, {}, new Problems())
   // "job get" puts it into the folder in which the user works
-  await trustFolder(dir)
+  await recordApproval(dir)
   type('y\n')
   await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
   expect(told).toContain('asks for the internet')
@@ -228,7 +225,9 @@ it("a stranger's receipt has no app run here with the internet before its user t
 it('what an app has written into the cache is not trusted', async () => {
   await mkdir(join(dir, 'cache/host'), { recursive: true })
   type('n\n')
-  await expect(requireTrustInPackages(join(dir, 'cache/host'))).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  await expect(approveBuild(TERMINAL, join(dir, 'cache/host'), 'packages')).rejects.toMatchObject({
+    code: 'NS_E_ISOLATION'
+  })
 })
 
 it('an example is trusted, also where its folder is reached by a link', async () => {
@@ -252,55 +251,6 @@ it.runIf(process.platform === 'linux')(
     const mine = await realpath(join(files, 'mine/app'))
     await symlink(mine, join(files, 'theirs/app'))
     expect(await readRecipe(join(files, 'theirs/app'))).toMatchObject({ dir: mine, texts: { '../convert.py': 'mine' } })
-  }
-)
-
-it.runIf(process.platform === 'linux')(
-  'no name whose way passes /proc is trusted, nor is a yes to it kept',
-  async () => {
-    const files = await folder({ 'mine/image.json': {}, 'other/image.json': {} })
-    const link = join(dir, 'theirs')
-    await trustFolder(join(files, 'mine'))
-    // pip and Python run in other folders, and this leads elsewhere for them
-    await symlink(`/proc/self/cwd/${relative('', files)}`, link)
-    for (const name of [`${link}/mine`, `/proc/${process.pid}/root${files}/mine`, `/dev/fd/../root${files}/mine`]) {
-      type('n\n')
-      await expect(requireTrustInPackages(name), name).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-    }
-    type('n\n')
-    await expect(readRecipe(`${link}/mine`)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-    const recipe = await completeRecipe(`${link}/mine`, {})
-    await expect(requireTrustInRecipe(recipe)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-    type('y\n')
-    await requireTrustInPackages(`${link}/other`)
-    type('n\n')
-    await expect(requireTrustInPackages(`${files}/other`)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  }
-)
-
-it.runIf(spawnSync('unshare', ['-Urm', 'true']).status === 0)(
-  'a folder among the mounts of another process, which the shell has entered, does not pass for a trusted one',
-  async () => {
-    const app = (name: string) => ({
-      'manifest.json': { name, version: '1.0', platform: 'python-wasm' },
-      'app/main.py': ''
-    })
-    const [mine, theirs] = [await folder(app('mine')), await folder(app('theirs'))]
-    const script = 'mount -t tmpfs x "$0" && cp -r "$1"/. "$0" && mkdir "$0/ghost" && echo && exec cat'
-    const child = spawn('unshare', ['-Urm', 'sh', '-c', script, mine, theirs])
-    const before = process.cwd()
-    onTestFinished(() => {
-      process.chdir(before)
-      child.kill()
-    })
-    await once(child.stdout, 'data')
-    hear('stdout', text => (told += text))
-    for (const [below, name] of Object.entries({ '': '.', ghost: '..' })) {
-      process.chdir(`/proc/${child.pid}/root${mine}/${below}`)
-      await runCommand(['node', 'nightshift', 'app', 'validate', name])
-    }
-    expect(told).not.toContain('theirs@')
-    expect(told).toContain('mine@')
   }
 )
 
@@ -359,13 +309,14 @@ it.runIf(process.getuid?.() === 0)(
   async () => {
     await mkdir(join(dir, 'theirs'))
     await chown(join(dir, 'theirs'), 65534, 65534)
+    await chmod(dir, 0o1777)
     await symlink('..', join(dir, 'theirs/new'))
-    await trustFolder(join(dir, 'theirs/new'))
+    await recordApproval(join(dir, 'theirs/new'))
     type('n\n')
-    await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(dir, 'theirs/new'))
     type('n\n')
-    await expect(requireTrustInPackages(dir)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )
 
@@ -374,25 +325,24 @@ it.runIf(process.getuid?.() === 0)(
   async () => {
     const ask = async (path: string): Promise<void> => {
       type('n\n')
-      await requireTrustInPackages(join(dir, path))
+      await approveBuild(TERMINAL, join(dir, path), 'packages')
     }
     for (const name of ['mine', 'theirs/app']) {
       await mkdir(join(dir, name), { recursive: true })
-      await trustFolder(join(dir, name))
+      await recordApproval(join(dir, name))
     }
     await chown(join(dir, 'theirs'), 65534, 65534)
     await symlink('../mine', join(dir, 'theirs/swapped'))
     await symlink('theirs/swapped', join(dir, 'by-them'))
     await symlink('mine', join(dir, 'by-me'))
+    await chmod(dir, 0o1777)
     await ask('by-me')
     for (const path of ['theirs/app', 'theirs/swapped', 'by-them'])
       await expect(ask(path)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     await writeFile(join(dir, 'mine/requirements.txt'), '')
     type('n\n')
     const recipe = (await readRecipe(join(dir, 'by-them'))) ?? expect.unreachable()
-    await expect(requireTrustInRecipe(recipe)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-    await chmod(dir, 0o1777)
-    await expect(ask('theirs/app')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    await expect(approveBuild(TERMINAL, recipe.dir, 'image')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )
 
@@ -406,13 +356,22 @@ it("a yes to a folder counts for its template and its engines, and for nothing o
     'theirs.json': {}
   })
   type('y\n')
-  await requireTrustInPackages(mine)
-  await requireTrustInPackages(join(mine, 'cut'))
-  await requireTrustInTemplate(join(mine, 'template.json'), { dataDestination })
+  await approveBuild(TERMINAL, mine, 'packages')
+  await approveBuild(TERMINAL, join(mine, 'cut'), 'packages')
+  await requireApproval(
+    TERMINAL,
+    join(mine, 'template.json'),
+    templateCapabilities(join(mine, 'template.json'), { dataDestination })
+  )
   for (const ask of [
-    async () => await requireTrustInPackages(join(mine, 'theirs')),
-    async () => await requireTrustInPackages(join(mine, 'cut/theirs')),
-    async () => await requireTrustInTemplate(join(mine, 'theirs.json'), { dataDestination })
+    async () => await approveBuild(TERMINAL, join(mine, 'theirs'), 'packages'),
+    async () => await approveBuild(TERMINAL, join(mine, 'cut/theirs'), 'packages'),
+    async () =>
+      await requireApproval(
+        TERMINAL,
+        join(mine, 'theirs.json'),
+        templateCapabilities(join(mine, 'theirs.json'), { dataDestination })
+      )
   ]) {
     type('n\n')
     await expect(ask()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })

@@ -7,10 +7,10 @@ import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { UNATTENDED } from '../../src/sdk/frontend.ts'
 import { pullBlock } from '../../src/sdk/pull-block.ts'
-import { TRUSTED, trustIn } from '../../src/sdk/trusted-folders.ts'
 import { folder } from '../support/folder.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
+import { grantedTo, TRUSTED } from '../../src/sdk/approval/store.ts'
 
 const FILES = { 'pkg/__init__.py': '', 'pkg/größe 1.txt': 'a\r\n\0', '.config': 'x' }
 
@@ -33,7 +33,7 @@ it('writes a valid block that is not trusted yet', async () => {
   for (const [path, text] of Object.entries(FILES)) expect(await readFile(join(dir, 'app', path), 'utf8')).toBe(text)
   expect((await readBlock(dir, 'assembler')).block.paramsSchema).toEqual({ type: 'object' })
   vi.stubEnv(TRUSTED, '')
-  expect((await trustIn(dir)).isTrusted).toBe(false)
+  expect(await grantedTo(dir)).toEqual([])
 })
 
 it.each([

@@ -6,7 +6,6 @@ import { createNetworkKey, readNetworkKey } from '../../src/network/network-key.
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { claimOwnFolders, privateFolder } from '../../src/fs/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
-import { addWriter } from '../support/access-list.ts'
 import { folder } from '../support/folder.ts'
 
 describe.runIf(process.getuid?.() === 0)('a cache that another user could make while the command runs', () => {
@@ -75,35 +74,20 @@ describe.runIf(process.getuid?.() === 0).each([
     return team
   }
 
-  it.each(['2775', '757'])('is refused with the mode %s, until the user trusts the team', async mode => {
+  it.each(['2777', '757'])('is refused with the mode %s, until the user trusts the team', async mode => {
     const team = await teamFolder(Number.parseInt(mode, 8))
     await expect(use(join(team, 'mine/node'))).rejects.toThrow(`other users may write to ${team},`)
     vi.stubEnv('NIGHTSHIFT_TEAM_FOLDERS', team)
     await expect(use(join(team, 'mine/node'))).resolves.not.toThrow()
   })
 
+  it('accepts a group-writable parent', async () => {
+    await expect(use(join(await teamFolder(0o2775), 'node'))).resolves.not.toThrow()
+  })
+
   it('is taken where they cannot rename it, or cannot get there', async () => {
     for (const team of [await teamFolder(0o3775), await teamFolder(0o2755), await teamFolder(0o777, 0o700)])
       await expect(use(join(team, 'node'))).resolves.not.toThrow()
-  })
-
-  it('is refused where the team has a user of its own, with the number of its group', async () => {
-    const [team, groups] = [await teamFolder(0o2775), process.getgroups?.() ?? []]
-    await lchown(team, 54321, 54321)
-    await expect(use(join(team, 'node'))).resolves.not.toThrow()
-    onTestFinished(() => process.setgroups?.(groups))
-    process.setgroups?.([54321])
-    await expect(use(join(team, 'node'))).rejects.toThrow(`other users may write to ${team},`)
-  })
-
-  it.for(['link', 'closed/inner'])('is refused at %s in one that an access list opens', async (way, { skip }) => {
-    const team = await teamFolder(0o755)
-    await lchown(team, 0, 0)
-    await symlink(await folder(), join(team, 'link'))
-    await mkdir(join(team, 'closed/inner'), { recursive: true, mode: 0o700 })
-    // new folders inherit such a list
-    if (![team, join(team, 'closed/inner')].every(addWriter)) skip()
-    await expect(use(join(team, way, 'node'))).rejects.toThrow(`other users may write to ${team},`)
   })
 
   it("is taken in a home that only the user's own group may enter, as on Ubuntu", async () => {

@@ -3,10 +3,10 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { KeyView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
-import { withHeldFolder } from '../../fs/other-users.ts'
 import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
+import { resolveOutput } from '../../fs/ownership.ts'
 
 export function define(key: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(key, spec, description))
@@ -68,7 +68,7 @@ async function revoke(id: string, { data, output }: CommandOptions): Promise<voi
 }
 
 async function makeNetworkKey({ out, output }: CommandOptions & { readonly out: string }): Promise<void> {
-  await withHeldFolder(out, createNetworkKey).catch((cause: unknown) => {
+  await createNetworkKey(resolveOutput(out)).catch((cause: unknown) => {
     if (cause instanceof NightshiftError) throw cause
     throw new NightshiftError('NS_E_CONFIG', `${out} cannot be written`, { remedy: 'choose another folder', cause })
   })

@@ -5,6 +5,7 @@ import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { roundedAmount, timeText } from '../../util/format.ts'
+import { TERMINAL } from '../terminal.ts'
 
 export function define(user: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(user, spec, description))
@@ -56,8 +57,8 @@ async function addUser(
   command: CommandOptions & UserFields & { readonly allowProcessIsolation?: boolean }
 ): Promise<void> {
   const client = await findCoordinator(command.data)
-  const { requireTrustInUser } = await import('../consent.ts')
-  await requireTrustInUser(client, id, command.allowProcessIsolation === true)
+  const { confirmUnsandboxedUser } = await import('../../sdk/approval/unsandboxed.ts')
+  await confirmUnsandboxedUser(TERMINAL, client, id, command.allowProcessIsolation === true)
   const { user } = await client.post<{ user: UserView }>('/v1/auth/users', { id, ...fieldsOf(command) })
   printResult(
     command.output,

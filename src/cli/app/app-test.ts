@@ -14,8 +14,6 @@ import type { InputFile } from '../../model/task.ts'
 import { counted } from '../../model/words.ts'
 import { importedImages, importedImagesIfAvailable } from '../../sdk/imported-images.ts'
 import { openSource } from '../../data/sources/input-files.ts'
-import { fileBytes } from '../../fs/other-users.ts'
-import { requireTrustInBlock, requireTrustInPackages } from '../consent.ts'
 import { downloadInput } from '../job/job-get.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { escapeControls, EXIT, type Format, print, printJson, say } from '../output.ts'
@@ -24,6 +22,9 @@ import { TERMINAL } from '../terminal.ts'
 import { notDeterministic, runRepeatedly } from '../../sdk/local/determinism.ts'
 import { openBlockSandbox, type SandboxRun } from '../../sdk/local/block-sandbox.ts'
 import { parseParams } from '../../sdk/jobs/params.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
+import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 
 export interface TestCommand {
   readonly input?: string
@@ -47,8 +48,13 @@ const TIMEOUT_MS = 300_000
 
 /** `nightshift app test`: runs a block in the sandbox that workers use, and shows its logs and files. */
 export async function testBlock(dir: string, command: TestCommand): Promise<number> {
-  const folder = await readBlockWithPackages(dir, undefined, say, requireTrustInPackages)
-  await requireTrustInBlock(folder)
+  const folder = await readBlockWithPackages(
+    dir,
+    undefined,
+    say,
+    async real => await approveBuild(TERMINAL, real, 'packages')
+  )
+  await requireApproval(TERMINAL, folder.dir, blockCapabilities(folder.block))
   const signal = untilInterrupted()
   const given = await openTestInput(folder, command, signal)
   try {

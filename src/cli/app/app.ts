@@ -24,20 +24,20 @@ import {
   withCoordinator
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
-import {
-  requireTrustInBlock,
-  requireTrustInPackages,
-  requireTrustInTemplate,
-  requireTrustToReplace,
-  requireTrustToSend,
-  showsName
-} from '../consent.ts'
-import { trustFolder } from '../../sdk/trusted-folders.ts'
 import { pullBlock } from '../../sdk/pull-block.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { promptChoice } from '../prompt.ts'
 import { TERMINAL } from '../terminal.ts'
 import type { TestCommand } from './app-test.ts'
+import { recordApproval } from '../../sdk/approval/store.ts'
+import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
+import {
+  blockCapabilities,
+  blockReplacement,
+  showsName,
+  templateCapabilities
+} from '../../sdk/approval/capabilities.ts'
+import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'
@@ -159,7 +159,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
     requirements === undefined
       ? await scaffoldBlock(kind, dir, { name, platform: command.platform })
       : await scaffoldBlock(kind, dir, { name, requirements: await givenText(requirements) })
-  await trustFolder(dir)
+  await recordApproval(dir)
   printResult(
     command.output,
     { name, dir, files },
@@ -186,7 +186,7 @@ async function install(part: EnginePart, command: CommandOptions): Promise<void>
 async function createLike(name: string, dir: string, command: NewCommand): Promise<void> {
   const { copyExample, findExample } = await import('../../sdk/examples/catalog.ts')
   await copyExample(TERMINAL, await findExample(name), dir, new AbortController().signal)
-  await trustFolder(dir)
+  await recordApproval(dir)
   const { block } = await readBlock(dir)
   printResult(
     command.output,
@@ -207,7 +207,12 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
 }
 
 async function readFolder(noun: Noun, dir: string): Promise<BlockFolder> {
-  const folder = await readBlockWithPackages(dir, undefined, say, requireTrustInPackages)
+  const folder = await readBlockWithPackages(
+    dir,
+    undefined,
+    say,
+    async real => await approveBuild(TERMINAL, real, 'packages')
+  )
   const { type } = folder.block.manifest
   if (nounOf(type) !== noun)
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${type}"`, {
@@ -228,10 +233,10 @@ interface PushCommand extends CommandOptions {
 
 async function push(noun: Noun, dir: string, command: PushCommand): Promise<void> {
   const read = await readFolder(noun, dir)
-  await requireTrustInBlock(read)
+  await requireApproval(TERMINAL, read.dir, blockCapabilities(read.block))
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
-  await requireTrustToSend(client, [read])
+  await approveForCluster(TERMINAL, [read], client)
   const folder = await blockToSend(client, read, command)
   if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder, client)
   else if (noun === 'app')
@@ -239,7 +244,8 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
   const mode = command.force === true ? 'replace' : true
   const pushed = await withPushedEngines(client, folder, mode, command)
   // its user has seen the name of the folder, but perhaps not the one in the manifest
-  if (!showsName(dir, folder.block.manifest.name)) await requireTrustToReplace(client, pushed)
+  if (!showsName(dir, folder.block.manifest.name))
+    await requireApproval(TERMINAL, pushed.dir, async () => await blockReplacement(client, pushed))
   const { tag, hash, isTemplateStored } = await pushBlock(client, pushed, mode)
   const id = folder.template?.id
   if (id !== undefined && !isTemplateStored)
@@ -260,13 +266,17 @@ async function withPushedEngines(
 ): Promise<BlockFolder> {
   if (folder.template === undefined) return folder
   const template = { ...folder.template }
-  await requireTrustInTemplate(join(folder.dir, 'template.json'), { ...template, app: undefined })
+  await requireApproval(
+    TERMINAL,
+    join(folder.dir, 'template.json'),
+    templateCapabilities(join(folder.dir, 'template.json'), { ...template, app: undefined })
+  )
   for (const kind of ENGINE_TYPES)
     if (template[kind].startsWith('./')) {
       const engine = await blockToSend(client, await readBlock(join(folder.dir, template[kind]), kind), command)
-      await requireTrustInBlock(engine)
-      await requireTrustToSend(client, [engine])
-      await requireTrustToReplace(client, engine)
+      await requireApproval(TERMINAL, engine.dir, blockCapabilities(engine.block))
+      await approveForCluster(TERMINAL, [engine], client)
+      await requireApproval(TERMINAL, engine.dir, async () => await blockReplacement(client, engine))
       template[kind] = (await pushBlock(client, engine, mode)).tag
     }
   return { ...folder, template }

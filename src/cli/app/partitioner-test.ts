@@ -11,13 +11,14 @@ import type { ProgramEngine, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { openSource } from '../../data/sources/input-files.ts'
-import { requireConsent } from '../consent.ts'
-import { saveBelow } from '../job/result-folder.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { EXIT, print, printJson, say } from '../output.ts'
 import { formatBytes } from '../../util/format.ts'
 import { parseParams } from '../../sdk/jobs/params.ts'
 import type { TestCommand } from './app-test.ts'
+import { confirmUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
+import { TERMINAL } from '../terminal.ts'
+import { saveBelow } from '../../sdk/results/result-folder.ts'
 
 /** Takes a chunk, the name it has in `--out`, and its bytes. */
 type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
@@ -78,7 +79,7 @@ async function cutByProgram(
   context: { readonly signal: AbortSignal; readonly warn: Warn },
   keep: Keep
 ): Promise<void> {
-  await requireConsent(engine.name, allowProcessIsolation === true)
+  await confirmUnsandboxed(TERMINAL, engine.name, allowProcessIsolation === true)
   const isFolder = (await stat(input).catch(() => undefined))?.isDirectory() === true
   const executor = await openEmbeddedExecutor('host', { isolation: await detectIsolation(), slots: 1, ready: 0 })
   const io = { executors: new Map([['host', executor]]) }

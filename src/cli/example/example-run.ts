@@ -7,9 +7,7 @@ import { checkPart } from '../../data/engines/parts.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobError } from '../../model/job.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { fileBytes } from '../../fs/other-users.ts'
 import { workFolder } from '../../fs/work-folder.ts'
-import { warnOfApps } from '../consent.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { Leaving } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
@@ -23,6 +21,8 @@ import {
 import { checkResult, type ExampleVerdict } from '../../sdk/examples/check.ts'
 import { coordinatorRuns } from '../../sdk/client/connect.ts'
 import { TERMINAL } from '../terminal.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
 
 interface RunOptions extends CommandOptions {
   /** data of the user instead of its own */
@@ -107,7 +107,7 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
   try {
     if (count > 1 && !isRunning && options.cluster === undefined) {
       say(`starting a coordinator and ${WORKERS} workers for all rounds`)
-      await warnOfApps()
+      await warnIfUnsandboxed(TERMINAL)
       shared = await throwAwayCluster({ workers: WORKERS, signal: leaving.signal })
     }
     const cluster = options.cluster ?? shared

@@ -4,8 +4,6 @@ import type { Command } from 'commander'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
-import { fileText } from '../../fs/other-users.ts'
-import { warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
@@ -27,6 +25,9 @@ import { type CheckedRun, runAndCheck, WORKERS } from './example-run.ts'
 import { coordinatorRuns } from '../../sdk/client/connect.ts'
 import type { ExampleVerdict } from '../../sdk/examples/check.ts'
 import { showVerdict } from './verdict.ts'
+import { fileText } from '../../fs/read-file.ts'
+import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
+import { TERMINAL } from '../terminal.ts'
 
 export function define(example: Command, run: Run): void {
   addCommand(example, 'list', 'all examples, and whether what they need is here').action(run(list))
@@ -141,7 +142,7 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
     })
   const out = command.out ?? (await claimFolder(`example-${example.name}`))
   const isRunning = command.data !== undefined || (await coordinatorRuns())
-  if (!isRunning) await warnOfApps()
+  if (!isRunning) await warnIfUnsandboxed(TERMINAL)
   const results: CaseResult[] = []
   const leaving = new Leaving()
   let cluster: ThrowAwayCluster | undefined

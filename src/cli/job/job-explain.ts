@@ -16,9 +16,9 @@ import { jobStateText, counted, shortPeer } from '../../model/words.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { sayElsewhere } from '../connection.ts'
-import { requireTrustToSend } from '../consent.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { TERMINAL } from '../terminal.ts'
+import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -32,7 +32,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
   // nothing runs for a plan, but the blocks stay there, and a template can name them by their hashes
-  await requireTrustToSend(client, [prepared.app, prepared.partitioner, prepared.assembler])
+  await approveForCluster(TERMINAL, [prepared.app, prepared.partitioner, prepared.assembler], client)
   const startedAt = Date.now()
   const request = await uploadJob(TERMINAL, client, prepared, untilInterrupted())
   const uploadMs = Date.now() - startedAt

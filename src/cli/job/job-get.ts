@@ -12,12 +12,13 @@ import { counted } from '../../model/words.ts'
 import { autoLoadedIn } from '../../sdk/auto-loaded.ts'
 import { ledByLink } from '../../fs/folder-files.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { fileBytes, withHeldFolder } from '../../fs/other-users.ts'
 import { openNew, replaceFile, saveNamed } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
-import { downloadFiles, folderBelow, saveFiles, saveResult, setAside } from './result-folder.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { TERMINAL } from '../terminal.ts'
+import { downloadFiles, folderBelow, saveFiles, saveResult, setAside } from '../../sdk/results/result-folder.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -50,7 +51,7 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
     })
   const out = command.out ?? `job-${job.id}`
   const [outputs, logFolder] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
-  const files = await saveResult(client, job.id, outputs)
+  const files = await saveResult(TERMINAL, client, job.id, outputs)
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
   await saveReceipt(client, job.id, receipt)
@@ -89,7 +90,7 @@ export async function saveInput(
   const params = join(out, 'params.json')
   const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
   await setOtherAside(params, hash('sha256', text))
-  await withHeldFolder(params, async held => await replaceFile(held, text, { mode: 0o666 }))
+  await replaceFile(params, text, { mode: 0o666 })
   return { out, data, params }
 }
 
@@ -107,21 +108,28 @@ export async function downloadInput(
       { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
     )
   await setOtherAside(join(await folderBelow(dir, '.'), 'data.bin'), input.sha256)
-  await downloadFiles(client, [{ path: 'data.bin', size: input.size, sha256: input.sha256 }], dir, 'the chunk', signal)
+  await downloadFiles(
+    TERMINAL,
+    client,
+    [{ path: 'data.bin', size: input.size, sha256: input.sha256 }],
+    dir,
+    'the chunk',
+    signal
+  )
   return join(dir, 'data.bin')
 }
 
 /** A file of this name with other content may be the user's. */
 async function setOtherAside(file: string, sha256: string): Promise<void> {
   const info = await lstat(file).catch(() => undefined)
-  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(file)
+  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(TERMINAL, file)
 }
 
 async function getChunkResult(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
   const { jobId, chunk: index, state, result, error } = chunk
   const out = command.out ?? chunkFolder(chunk)
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
-  if (result !== undefined) await saveFiles(client, jobId, result, await subdirectory(out, 'result'))
+  if (result !== undefined) await saveFiles(TERMINAL, client, jobId, result, await subdirectory(out, 'result'))
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)
   printResult(
     command.output,
@@ -154,7 +162,7 @@ export async function saveReceipt(
   mostMode?: number
 ): Promise<void> {
   const path = `/v1/computing/jobs/${id}/receipt`
-  if (await isOtherFile(file)) await setAside(file)
+  if (await isOtherFile(file)) await setAside(TERMINAL, file)
   await saveNamed(file, async () => await client.stream(path, signal), mostMode)
 }
 
@@ -168,7 +176,7 @@ async function isOtherFile(file: string): Promise<boolean> {
 
 async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
   await folderBelow(dirname(target), '.')
-  const file = (await withHeldFolder(target, openNew)).createWriteStream()
+  const file = (await openNew(target)).createWriteStream()
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`
   }, file)

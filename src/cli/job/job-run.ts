@@ -9,12 +9,10 @@ import { locationOf } from '../../model/address.ts'
 import { counted } from '../../model/words.ts'
 import { sayAway, sayElsewhere } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import { requireTrustToRun, requireTrustToSend, warnOfApps } from '../consent.ts'
 import { Leaving } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { type PreparedJob, prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
-import { checkResultFolder } from './result-folder.ts'
 import {
   type AwaitedJob,
   printReport,
@@ -24,6 +22,8 @@ import {
   waitForResult
 } from './job-wait.ts'
 import { TERMINAL } from '../terminal.ts'
+import { checkOwner } from '../../fs/ownership.ts'
+import { approveForCluster, warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
 
 interface RunCommand extends JobOptions, WaitCommand {
   readonly localCluster?: number
@@ -87,7 +87,7 @@ async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: S
   })
   // not only at the end, when a cluster of its own takes the result with it
   const out = command.out ?? (command.localCluster === undefined ? undefined : '.')
-  if (out !== undefined && locationOf(out) === undefined) await checkResultFolder(out)
+  if (out !== undefined && locationOf(out) === undefined) checkOwner(out)
   if (job.fromTemplate !== undefined) say(job.fromTemplate)
   const { partitioner, params } = job
   if (
@@ -131,7 +131,7 @@ async function runLocally(
       { remedy: 'leave it out, or start a cluster with "nightshift up"' }
     )
   say(`starting a coordinator and ${counted(workers, 'worker')} for this job`)
-  await warnOfApps()
+  await warnIfUnsandboxed(TERMINAL)
   const { connect, close } = await throwAwayCluster({ workers, signal: leaving.signal })
   if (typeof job.app !== 'string' && job.app.block.manifest.platform_config.container !== undefined)
     say('each worker gets the image and unpacks it: the first chunks wait for that')
@@ -195,7 +195,7 @@ async function submit(
   await first.within(signal).get('/v1/computing/status')
   sayElsewhere(first)
   const blocks = [prepared.app, prepared.partitioner, prepared.assembler]
-  await (isLocal ? requireTrustToRun(blocks) : requireTrustToSend(first, blocks))
+  await approveForCluster(TERMINAL, blocks, isLocal ? undefined : first)
   if (prepared.options.input === '-') return await send(first)
   return await askLasting({ connect: reconnect, signal, onAway: sayAway }, send)
 }

@@ -6,7 +6,6 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/words.ts'
-import { withHeldFolder } from '../../fs/other-users.ts'
 import { awayText } from '../connection.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { type CommandOptions, EXIT, print, printJson, say } from '../output.ts'
@@ -14,7 +13,8 @@ import { roundedAmount } from '../../util/format.ts'
 import { saveInput, saveReceipt } from './job-get.ts'
 import { Leaving } from '../leaving.ts'
 import { JobProgress } from './job-progress.ts'
-import { saveResult } from './result-folder.ts'
+import { TERMINAL } from '../terminal.ts'
+import { saveResult } from '../../sdk/results/result-folder.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -111,7 +111,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
     return EXIT.done
   }
   const client = await connect()
-  const files = await saveResult(client, job.id, out, leaving.signal)
+  const files = await saveResult(TERMINAL, client, job.id, out, leaving.signal)
   if (command.isStep === true) return EXIT.done
   // the receipt of any other job can be had from its coordinator later
   const receipt = isLocal ? `${out}.receipt.json` : undefined
@@ -219,7 +219,7 @@ async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: 
   if (lost === undefined) return { ...job, error: { code: error.code, message: error.message } }
   const chunk = await client.jobs.chunk(job.id, lost.chunk)
   // nobody has asked for this copy of the input, and other users may read the current folder
-  await withHeldFolder(`job-${job.id}`, async held => await mkdir(held, { recursive: true, mode: 0o700 }))
+  await mkdir(`job-${job.id}`, { recursive: true, mode: 0o700 })
   const { data, out } = await saveInput(client, chunk, undefined, leaving.signal)
   const params = Object.entries(chunk.environment.params ?? {}).map(
     ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`

@@ -296,7 +296,7 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
 async function uploadApp(client: Nightshift, name: string, jobId: string, { hidden }: RetryCommand): Promise<string> {
   const { blockOrTag } = await import('../../sdk/jobs/prepare-job.ts')
   const app = await blockOrTag(TERMINAL, name, 'app')
-  await (await import('../consent.ts')).requireTrustToSend(client, [app])
+  await (await import('../../sdk/approval/unsandboxed.ts')).approveForCluster(TERMINAL, [app], client)
   if (typeof app === 'string') return app
   const { trust } = (await client.jobs.get(jobId)).verification
   return `sha256:${(await uploadBlock(client, await blockToSend(client, app, { hidden, trust }), false)).hash}`

@@ -11,11 +11,11 @@ import { checkMirror } from '../../storage/mirror-files.ts'
 import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { saveNamed } from '../../fs/replace-file.ts'
-import { confirmed } from '../consent.ts'
 import { coordinatorFolders, findCoordinator } from '../../sdk/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
+import { confirmed } from '../prompt.ts'
 
 export function define(ledger: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(ledger, spec, description))

@@ -19,6 +19,7 @@ import { printCommands, Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
 import { type MapWords, commandRequestOf } from './request.ts'
 import { printSummary, type Report } from './summary.ts'
+import { TERMINAL } from '../terminal.ts'
 
 const NOTHING_RAN: Report = {
   total: 0,
@@ -82,7 +83,7 @@ async function runningCoordinator({ data, dryRun }: MapOptions): Promise<Nightsh
   const client = data === undefined ? await ifItRuns(findCoordinator()) : await findCoordinator(data)
   if (client === undefined) return undefined
   sayElsewhere(client)
-  if (await isUnisolated(client)) await (await import('../consent.ts')).warnOfCluster(client)
+  if (await isUnisolated(client)) say('this cluster was started without isolation: commands can do everything you can')
   return client
 }
 
@@ -120,7 +121,7 @@ async function startCluster({ request, mode }: Call, signal: AbortSignal): Promi
       ? { workers: Math.min(request.jobs ?? cores, MAX_WORKERS) }
       : { slots: cores, containers: false }
   say('no coordinator runs: starting one for this call; "nightshift up" keeps one')
-  await (await import('../consent.ts')).warnOfApps()
+  await (await import('../../sdk/approval/unsandboxed.ts')).warnIfUnsandboxed(TERMINAL)
   return await (await import('../../cluster/throw-away.ts')).throwAwayCluster({ ...size, signal })
 }
 

@@ -4,11 +4,12 @@ import { delimiter, join, resolve } from 'node:path'
 import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { TEAM_FOLDERS } from '../../fs/private-folder.ts'
+import {} from '../../fs/private-folder.ts'
 import { dataFolder, foldersByVariable, homeSharing } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import type { ServiceRole, ServiceSpec } from './unit-files.ts'
 import { systemdVersion } from './manager.ts'
+import { TEAM_FOLDERS } from '../../fs/ownership.ts'
 
 /** On top of its drain, a node needs a few seconds to close its files. */
 const STOP_MARGIN_SECONDS = 22

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -10,12 +10,12 @@ import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
 import { checkLink, type FolderFile, folderFiles } from '../../fs/folder-files.ts'
-import { fileBytes, withoutWayUp } from '../../fs/other-users.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
 import { readBlockTemplate } from './template.ts'
 import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
+import { fileBytes } from '../../fs/read-file.ts'
 
 /** A block on disk. */
 export interface BlockFolder {
@@ -39,7 +39,7 @@ export interface BlockFolder {
  */
 export async function readBlock(named: string, kind?: BlockKind): Promise<BlockFolder> {
   // a stranger's template may name it: by "..", one folder would be read and another one be trusted
-  const dir = withoutWayUp(named)
+  const dir = named.split('/').includes('..') ? resolve(named) : named
   const app = join(dir, 'app')
   await checkLinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
   const listing = (await isFolder(app)) ? await listBundle(app) : []

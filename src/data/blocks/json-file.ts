@@ -3,8 +3,8 @@ import { buffer } from 'node:stream/consumers'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { fileBytes } from '../../fs/other-users.ts'
 import { isTooDeep, MOST_LEVELS } from '../../util/json-memory.ts'
+import { fileBytes } from '../../fs/read-file.ts'
 
 export type JsonObject = Record<string, unknown>
 

@@ -3,9 +3,10 @@ import { join } from 'node:path'
 import { ownImage } from '../../runtime/images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { checkOwner, fileText, makeFolders } from '../../fs/other-users.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import type { ExampleChunk } from './block-folder.ts'
+import { makeDirectory } from '../../fs/ownership.ts'
+import { fileText } from '../../fs/read-file.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -30,9 +31,7 @@ export async function scaffoldBlock(
   const platform = requirements === undefined ? (options.platform ?? 'python-wasm') : 'docker'
   checkOptions(options.name, platform)
   await checkEmpty(dir)
-  await makeFolders(dir)
-  // the folder is trusted from now on, with all that its owner puts there
-  await checkOwner(dir)
+  await makeDirectory(dir)
   const files = filesOf(kind, { ...options, platform })
   for (const [path, text] of Object.entries(files)) await addFile(join(dir, path), text)
   return Object.keys(files)

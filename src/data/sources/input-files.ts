@@ -9,8 +9,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
 import { type FolderFile, folderFiles } from '../../fs/folder-files.ts'
-import { fileBytes } from '../../fs/other-users.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { fileBytes } from '../../fs/read-file.ts'
 
 /** Input files that can be read until `close`. */
 interface OpenSource {
@@ -114,7 +114,7 @@ async function listFiles(path: string): Promise<SourceFile[]> {
   return files.map(sourceFile)
 }
 
-function sourceFile({ path, hostPath, size }: Omit<FolderFile, 'rights'>): SourceFile {
+function sourceFile({ path, hostPath, size }: FolderFile): SourceFile {
   return { path, size, hostPath, open: range => readRange(hostPath, size, range) }
 }
 

@@ -7,9 +7,9 @@ import { promisify } from 'node:util'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { fileText } from '../../fs/other-users.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { PACKAGES_FOLDER } from '../runner/python-harness.ts'
+import { fileText } from '../../fs/read-file.ts'
 
 const run = promisify(execFile)
 const PIP_MS = 10 * 60_000

@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { dirname, isAbsolute, join } from 'node:path'
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { tryRealpath } from '../../fs/entries.ts'
@@ -125,7 +125,8 @@ export async function blockReplacement(client: Nightshift, folder: BlockFolder):
   })
   if (earlier === undefined) return []
   // The hash does not cover the template.
-  if (earlier.block.hash === block.hash) return template === undefined ? [] : await templateReplacement(client, template)
+  if (earlier.block.hash === block.hash)
+    return template === undefined ? [] : await templateReplacement(client, template)
   const risk = `has the name of ${earlier.tag}: it would replace that in your other jobs too`
   return [{ id: `replace-block:${block.manifest.name}`, risk }]
 }
@@ -140,4 +141,12 @@ export async function templateReplacement(client: ApiClient, template: Template)
   if (earlier === undefined || JOB_FIELDS.every(key => isDeepStrictEqual(earlier[key] ?? null, template[key] ?? null)))
     return []
   return [{ id: `replace-template:${id}`, risk: `changes the template ${id}: it could redirect the data of its jobs` }]
+}
+
+/**
+ * Whether a path shows its user this name. In a folder that the shell has entered by a link, "." has the name of the
+ * link for them, and another one for this process.
+ */
+export function showsName(path: string, name: string): boolean {
+  return [resolve(path), resolve(process.env['PWD'] ?? '/', path)].every(place => basename(place) === name)
 }

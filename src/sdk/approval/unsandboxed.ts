@@ -43,3 +43,22 @@ export async function confirmUnsandboxed(frontend: Frontend, app: string, isAllo
     remedy: 'install the package "bubblewrap"; or, if you trust the app as yourself, add --allow-process-isolation'
   })
 }
+
+/**
+ * Asks before a cluster without a sandbox gets another user: no question comes for what they send it.
+ * @param isAllowed the owner has said yes with an option
+ * @throws NS_E_ISOLATION without a yes
+ */
+export async function confirmUnsandboxedUser(
+  frontend: Frontend,
+  client: Pick<ApiClient, 'dataDir'>,
+  id: string,
+  isAllowed: boolean
+): Promise<void> {
+  if (isAllowed || !(await isUnisolated(client))) return
+  frontend.say(`this cluster was started without isolation: jobs of ${id} could do everything you can`)
+  if ((await frontend.confirm('Do you trust them as yourself?')) === true) return
+  throw new NightshiftError('NS_E_ISOLATION', `${id} is not added, because this cluster cannot isolate their apps`, {
+    remedy: 'start it again with bubblewrap; or, if you trust them as yourself, add --allow-process-isolation'
+  })
+}

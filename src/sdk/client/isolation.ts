@@ -3,13 +3,13 @@ import { dirname } from 'node:path'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { futurePlace } from '../../fs/folder-files.ts'
 import { unisolatedMark } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 /** Whether a coordinator is that of a local cluster which runs all apps of its user without isolation. */
 export async function isUnisolated({ dataDir }: Pick<ApiClient, 'dataDir'>): Promise<boolean> {
-  return dataDir !== undefined && existsSync(unisolatedMark(dirname(await futurePlace(dataDir))))
+  return dataDir !== undefined && existsSync(unisolatedMark(dirname(new RootedDir(dataDir).path)))
 }
 
 /** The block itself, or any job that names it later, can take one of a stock image out of its container. */

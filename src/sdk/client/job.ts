@@ -1,4 +1,4 @@
-import { constants } from 'node:fs/promises'
+import { constants, open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
@@ -8,10 +8,9 @@ import type { JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, keptName } from '../../model/paths.ts'
 import { ledByLink } from '../../fs/folder-files.ts'
-import { checkHardLinks } from '../../fs/hard-links.ts'
-import { checkOwner, makeFolders, openNoPipe, withHeldFolder } from '../../fs/other-users.ts'
 import { followJob, followLogs, type Following } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
+import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 
 /** A job that runs, or has run. It can be followed over breaks of the connection and restarts of the coordinator. */
 export class JobHandle {
@@ -106,15 +105,15 @@ export class ResultFile {
       const located = root.confine(this.name)
       if (isHidden(root.display(located)) && !isHidden(this.name)) throw ledByLink(named, located)
     }
-    await makeFolders(dirname(path))
-    await checkHardLinks([path])
-    const file = await withHeldFolder(path, async held => await openNoPipe(held, REPLACING)).catch((error: unknown) => {
+    await makeDirectory(dirname(path))
+    checkOwner(path)
+    const file = await open(path, REPLACING).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })
     })
     try {
       // not earlier, or another user could make it meanwhile
-      await checkOwner(path)
+      checkOwner(path)
       await pipeline(await this.read(signal), file.createWriteStream())
     } finally {
       await file.close()

@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { BlobRef } from '../../model/services.ts'
-import { isLedAway, openChecked, openToOthers, withHeldFolder } from '../../fs/other-users.ts'
-import { teamFoldersAlong } from '../../fs/team-folders.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { lentFolder } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
+import { hasOtherOwner, isRedirected, squattedEntry } from '../../fs/ownership.ts'
+import { openChecked } from '../../fs/read-file.ts'
 
 /** Smaller files are sent: that takes no time. */
 const LEAST_BYTES = 16 * 1024 ** 2
@@ -37,12 +37,14 @@ export async function placeFile(
   const place = join(lentFolder(dataDir), name)
   const path = await realpath(hostPath)
   // it is sent then, if it is for them
-  if (await isLedAway(hostPath, path)) return undefined
+  if (isRedirected(hostPath, path)) return undefined
   try {
     // with a second name it stays when its owner removes or replaces it; on another disk it can only be pointed to
-    await withHeldFolder(path, async held => await link(held, place).catch(async () => await symlink(path, place)))
+    await link(path, place).catch(async () => await symlink(path, place))
     // they could change it unseen for later jobs with the same input, and keep all threads of the node waiting for it
-    if ((await openToOthers(place)) !== undefined || (await teamFoldersAlong(path)).includes(path))
+    const info = await stat(place)
+    const writableByOthers = info.mode & (info.gid === process.getgid?.() ? 0o002 : 0o022)
+    if (hasOtherOwner(info) || writableByOthers !== 0 || squattedEntry(place) !== undefined)
       throw new Error('another user can change it')
     // as the coordinator will
     await (await openChecked(place)).close()

@@ -7,10 +7,9 @@ import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { isHidden } from '../../model/paths.ts'
-import { placeBehindLink } from '../../fs/folder-files.ts'
-import { checkHardLinks } from '../../fs/hard-links.ts'
-import { folderContains, OF_SHELL } from '../../fs/other-users.ts'
 import type { ApiClient } from './api-client.ts'
+import { containsPath } from '../../fs/entries.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 interface SendOptions {
   /** as the user named it */
@@ -19,8 +18,6 @@ interface SendOptions {
   readonly trust: string | undefined
   /** the user said so */
   readonly withHidden: boolean
-  /** the result goes to an address unseen: that may be of those who made the app, and the link to its input */
-  readonly toAddress?: boolean
 }
 
 interface SentFiles {
@@ -31,25 +28,19 @@ interface SentFiles {
 /**
  * The files of an input that a job gets. What a folder hides, such as keys and its history, is not meant for machines
  * of others.
- * @throws NS_E_USAGE where others would get what a link in the name of the input leads to, or nothing is left for them
+ * @throws NS_E_USAGE where nothing is left for them
  */
 export async function sentFiles(
   client: ApiClient,
   files: readonly SourceFile[],
-  { input, trust, withHidden, toAddress }: SendOptions
+  { input, trust, withHidden }: SendOptions
 ): Promise<SentFiles> {
-  if (input !== '-') await checkNoLink(client, input, trust, toAddress)
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
   // a file that is named itself is meant, whatever it is called
   for (const file of files)
     (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const isWhole = leftOut[0] === undefined || !(await goesToOthers(client, trust))
-  await checkHardLinks((isWhole ? files : sent).flatMap(({ hostPath }) => hostPath ?? [])).catch(
-    async (error: unknown) => {
-      if (toAddress === true || (await goesToOthers(client, trust))) throw error
-    }
-  )
   if (leftOut[0] === undefined || isWhole) return { sent: files, leftOut: [] }
   if (sent.length > 0) return { sent, leftOut }
   throw new NightshiftError(
@@ -57,26 +48,6 @@ export async function sentFiles(
     `${input} has only hidden files, such as ${leftOut[0].path}, and machines of others may get the input`,
     { remedy: 'check that the data is there; --hidden sends them, as "hidden: true" does in a program' }
   )
-}
-
-/** A link in the name may have come with the folder of a stranger. */
-export async function checkNoLink(
-  client: ApiClient,
-  named: string,
-  trust: string | undefined,
-  toAddress = false
-): Promise<void> {
-  const place = await placeBehindLink(named)
-  if (place === undefined || !(toAddress || (await goesToOthers(client, trust)))) return
-  const who = toAddress ? 'the address of the result' : 'machines of others'
-  throw new NightshiftError('NS_E_USAGE', `${named} leads to ${place} by a link, and ${who} may get it`, {
-    remedy: 'name that place itself, if you mean it'
-  })
-}
-
-/** The same for the file of a template, which only a coordinator gets. Its parameters and places may have keys. */
-export async function checkNoLinkToTemplate(client: ApiClient, file: string): Promise<void> {
-  if (client.isElsewhere && !OF_SHELL.test(file)) await checkNoLink(client, file, 'local')
 }
 
 /** Also by a link: that may have come with the folder, before its user put keys there. */
@@ -96,9 +67,9 @@ export async function sentBlock(
   // nearly any JSON passes for a schema, also one with keys
   const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
   // workers get no engine, but a coordinator of others does
-  for (const named of [folder.dir, ...parts.map(part => join(folder.dir, part))])
-    await checkNoLink(client, named, folder.block.manifest.type === 'app' ? trust : 'local')
-  if (folder.template !== undefined) await checkNoLinkToTemplate(client, join(folder.dir, 'template.json'))
+  for (const part of parts)
+    await checkPart(client, folder.dir, part, folder.block.manifest.type === 'app' ? trust : 'local')
+  if (folder.template !== undefined) await checkPart(client, folder.dir, 'template.json', 'local')
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
@@ -111,13 +82,6 @@ export async function sentBlock(
       { remedy: 'take what is secret out of it, and put a file in the place of the link' }
     )
   const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
-  // only those that go, or a key that stays would count as meant under its second name
-  const paths = (isWhole ? folder.block.files : files).map(file => hostPathIn(folder, file))
-  // also on own machines: its code can put the file into a result that goes to its maker
-  await checkHardLinks([
-    ...parts.map(part => join(folder.dir, part)),
-    ...paths.filter(path => path !== WARM_HELPER_PATH)
-  ])
   if (isWhole) return { sent: folder, leftOut: [] }
   // loaded here, as commands that send no block need this file too
   const { blockHash } = await import('../../data/blocks/block-folder.ts')
@@ -134,7 +98,7 @@ async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOu
   const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
   for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
     const place = await realpath(named).catch(() => undefined)
-    if (place !== undefined && sent.some(part => folderContains(part, place) && !isHiddenInApp(relative(part, place))))
+    if (place !== undefined && sent.some(part => containsPath(part, place) && !isHiddenInApp(relative(part, place))))
       return { named, place }
   }
   return undefined
@@ -156,4 +120,14 @@ export async function goesToOthers(client: ApiClient, trust: string | undefined)
   if (client.isElsewhere) return true
   if (trust === 'private' || trust === 'local') return false
   return !(await client.get<{ readonly isPrivate: boolean }>('/v1/computing/status')).isPrivate
+}
+
+/** The user typed the app's directory, but its author made the symlinks inside. */
+async function checkPart(client: ApiClient, dir: string, part: string, trust: string | undefined): Promise<void> {
+  const root = new RootedDir(dir)
+  const real = await realpath(root.locate(part))
+  if ((root.contains(real) && !isHidden(root.display(real))) || !(await goesToOthers(client, trust))) return
+  throw new NightshiftError('NS_E_USAGE', `${join(dir, part)} is a symlink to ${real}, which others would receive`, {
+    remedy: 'replace the symlink with a copy, if you mean to send it'
+  })
 }

@@ -3,9 +3,9 @@ import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import type { SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
-import { openChecked } from '../../fs/other-users.ts'
 import type { ApiClient } from './api-client.ts'
 import { placeFile } from './lent-file.ts'
+import { openChecked } from '../../fs/read-file.ts'
 
 /** What is told of the bytes of an upload, for a command that shows them. */
 export interface UploadCounter {

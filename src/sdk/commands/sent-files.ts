@@ -3,8 +3,7 @@ import { dirname, join, relative } from 'node:path'
 import { containsPath } from '../../fs/entries.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { hidesByLink, isEnteredByHidingLink, leavesByLink, placeBehindLink } from '../../fs/folder-files.ts'
-import { checkHardLinks } from '../../fs/hard-links.ts'
+import { hidesByLink, leavesByLink, placeBehindLink } from '../../fs/folder-files.ts'
 import type { CommandRunOptions, CommandRequest, LocalFile } from './types.ts'
 
 type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>
@@ -32,10 +31,6 @@ export async function checkSentFiles(
  */
 export async function checkForOthers(files: readonly NamedFile[], cwd: string): Promise<void> {
   const here = await realpath(cwd)
-  if (await isEnteredByHidingLink(here))
-    throw new NightshiftError('NS_E_USAGE', `a link has led your shell to the hidden folder ${here}`, {
-      remedy: 'if machines of others may get files of it, and bring some, say "cd -P ." first'
-    })
   const leaving = new Map<string, boolean>()
   const hiddenLinks = await hiddenLinksIn(here)
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
@@ -66,7 +61,6 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
       }
     )
   }
-  await checkHardLinks(files.map(file => file.hostPath))
 }
 
 /** One like `.env` or `.secrets` may have come with an untrusted directory, and got a key of its user since. */
@@ -100,5 +94,4 @@ export async function checkForNetwork(files: readonly NamedFile[]): Promise<void
         remedy: 'addresses switch the network on: remove the link, or say --network if you trust the command'
       })
   }
-  await checkHardLinks(files.map(file => file.hostPath))
 }

@@ -11,11 +11,11 @@ import { keyOf, ownImage, PackageFilesSchema } from '../../runtime/images/recipe
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { PROGRAM_FOLDER } from '../../util/program-files.ts'
-import { checkOwner, makeFolders } from '../../fs/other-users.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import { workFolder } from '../../fs/work-folder.ts'
 import { recipeOf, imageTools } from '../images.ts'
 import type { Frontend } from '../frontend.ts'
+import { makeDirectory } from '../../fs/ownership.ts'
 
 const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
 
@@ -225,9 +225,7 @@ export async function copyExample(
     throw new NightshiftError('NS_E_USAGE', `${to} exists already; nothing was written`, {
       remedy: 'choose another name, or remove it first'
     })
-  await makeFolders(to)
-  // the folder is trusted from now on, with all that its owner puts there
-  await checkOwner(to)
+  await makeDirectory(to)
   const { dir, files } = example
   // not in its place: in a team's folder a file can become a link between reading it and writing it back
   const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))

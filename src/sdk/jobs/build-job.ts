@@ -3,8 +3,7 @@ import type { ApiClient } from '../client/api-client.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
 import { uploadBlock } from '../client/uploads.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
-import { isRemote } from '../../model/address.ts'
-import type { BlockKind, DataLocation } from '../../model/block.ts'
+import type { BlockKind } from '../../model/block.ts'
 import { imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 
@@ -16,7 +15,7 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
 }
 
-interface BuildOptions extends Omit<SendOptions, 'toAddress'> {
+interface BuildOptions extends SendOptions {
   /** throws if a directory must not go to this coordinator */
   readonly approve: (folder: BlockFolder) => Promise<void>
   /** sees a block as it is sent */
@@ -41,8 +40,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   if (job.config?.allowWasm !== true)
     for (const folder of folders.values()) await provideImageOf(client, folder, options).catch(options.onImageError)
-  if (typeof input === 'string')
-    request.files = await uploadInput(client, input, { ...options, toAddress: await goesToAddress(client, request) })
+  if (typeof input === 'string') request.files = await uploadInput(client, input, options)
   else if (input !== undefined) {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
     request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
@@ -63,13 +61,4 @@ async function provideImageOf(
   const { pullImage, bringImage } = imageTools(frontend)
   const recipe = await recipeOf(dir, container)
   await (recipe === undefined ? pullImage(client, container, signal) : bringImage(client, container, recipe, signal))
-}
-
-/** Whether the result goes to an address, by the request or by the template that it names. */
-async function goesToAddress(client: ApiClient, { dataDestination, templateId = '' }: JobRequest): Promise<boolean> {
-  if (dataDestination !== undefined) return isRemote(dataDestination)
-  if (templateId === '') return false
-  const path = `/v1/dev/templates/${encodeURIComponent(templateId)}`
-  const stored = await client.get<{ readonly dataDestination: DataLocation | null }>(path)
-  return stored.dataDestination !== null && isRemote(stored.dataDestination)
 }

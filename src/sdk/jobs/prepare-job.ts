@@ -2,7 +2,6 @@ import { basename, join } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
-import { checkNoLinkToTemplate } from '../client/sent-files.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import type { JsonObject } from '../../data/blocks/json-file.ts'
 import { normaliseTemplate, readTemplate } from '../../data/blocks/template.ts'
@@ -16,10 +15,11 @@ import { buildJob } from './build-job.ts'
 import { defaultParams, jobConfig, type BlockParams, templateEngine } from './template-defaults.ts'
 import { approveSharing } from '../../cli/connection.ts'
 import { namesFolder } from '../../cli/user-input.ts'
-import { requireTrustInBlock, requireTrustInPackages, requireTrustInTemplate } from '../../cli/consent.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
 import type { Frontend } from '../frontend.ts'
+import { approveBuild, requireApproval } from '../approval/approve.ts'
+import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
 
 /** A job that was read and checked on this machine; nothing is sent yet. */
 export interface PreparedJob {
@@ -48,7 +48,8 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
   const app = await blockOf(options.app, appName, 'app')
   const template = named ?? (typeof app === 'string' ? undefined : app.template)
   const file = options.template ?? (typeof app === 'string' ? undefined : join(app.dir, 'template.json'))
-  if (named === undefined && file !== undefined) await requireTrustInTemplate(file, { ...template, app: undefined })
+  if (named === undefined && file !== undefined)
+    await requireApproval(frontend, file, templateCapabilities(file, { ...template, app: undefined }))
   const typed = mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? [])
   const defaults = defaultParams(template, options, typed)
   return {
@@ -72,7 +73,7 @@ function isTemplateFile(name: string): boolean {
 async function templateNamed(frontend: Frontend, name: string, { data, runsHere }: JobOptions): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
-    await requireTrustInTemplate(name, template)
+    await requireApproval(frontend, name, templateCapabilities(name, template))
     return template
   }
   const client = await findCoordinator(data)
@@ -94,8 +95,13 @@ const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if (await namesFolder(name)) {
-    const folder = await readBlockWithPackages(name, kind, frontend.say, requireTrustInPackages)
-    await requireTrustInBlock(folder)
+    const folder = await readBlockWithPackages(
+      name,
+      kind,
+      frontend.say,
+      async real => await approveBuild(frontend, real, 'packages')
+    )
+    await requireApproval(frontend, folder.dir, blockCapabilities(folder.block))
     return folder
   }
   if (/[/\\]/.test(name) || name.startsWith('.')) {
@@ -154,8 +160,6 @@ export async function uploadJob(
   signal: AbortSignal
 ): Promise<JobRequest> {
   const { options, template } = job
-  if (options.template !== undefined && isTemplateFile(options.template))
-    await checkNoLinkToTemplate(client, options.template)
   const { input, out, secret, outSecret = secret } = options
   const dataSource = input === undefined ? remote(template?.dataSource) : locationOf(input, secret)
   const dataDestination = out === undefined ? remote(template?.dataDestination) : locationOf(out, outSecret)

@@ -12,6 +12,7 @@ import { UNATTENDED } from '../frontend.ts'
 import { BLOCK_KINDS, buildJob } from './build-job.ts'
 import { sendableBlock } from './sending.ts'
 import { defaultParams, jobConfig, templateEngine } from './template-defaults.ts'
+import { approveBuild } from '../approval/approve.ts'
 
 /** What `run` takes: a job whose app and data may be on this machine. */
 export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> {
@@ -91,7 +92,7 @@ async function blockNamed(name: string | undefined, kind: BlockKind): Promise<st
 }
 
 async function readFolder(dir: string, kind?: BlockKind): Promise<BlockFolder> {
-  const approve = async (real: string): Promise<void> => await UNATTENDED.approveBuild(real, 'packages')
+  const approve = async (real: string): Promise<void> => await approveBuild(UNATTENDED, real, 'packages')
   return await readBlockWithPackages(dir, kind, UNATTENDED.say, approve).catch(async (error: unknown) => {
     const folder = await readBlock(dir, kind)
     warnOfBuild(error)

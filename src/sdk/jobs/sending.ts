@@ -12,8 +12,6 @@ export interface SendOptions {
   /** send dotfiles to untrusted workers too */
   readonly hidden?: boolean | undefined
   readonly trust?: string | undefined
-  /** the result goes to an address without the user seeing it */
-  readonly toAddress?: boolean | undefined
   readonly signal?: AbortSignal | undefined
 }
 
@@ -35,11 +33,11 @@ export async function sendableBlock(
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { frontend, hidden: withHidden = false, trust, toAddress, signal }: SendOptions
+  { frontend, hidden: withHidden = false, trust, signal }: SendOptions
 ): Promise<FileRef[]> {
   const source = await openSource(input, { signal })
   try {
-    const { sent, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden, toAddress })
+    const { sent, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden })
     warnOfLeftOut(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer('uploading the input', total, async counter => {

@@ -30,13 +30,13 @@ import { openDurableStore } from '../../storage/durable-store.ts'
 import { deadline } from '../../util/deadline.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { createLogger } from '../../util/logger.ts'
-import { requireConsent } from '../../cli/consent.ts'
-import { saveBelow } from '../../cli/job/result-folder.ts'
 import { recipeOf, imageTools } from '../images.ts'
 import type { ImageArchiveSource } from '../imported-images.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
 import type { Frontend } from '../frontend.ts'
+import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
+import { saveBelow } from '../results/result-folder.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -195,7 +195,7 @@ interface OpenExecutor {
 async function openExecutor(frontend: Frontend, block: Block, options: RunnerOptions): Promise<OpenExecutor> {
   const { platform, allowProcessIsolation } = options
   if (platform === 'docker') return await openContainerExecutor(frontend, block, options)
-  await requireConsent(block.manifest.name, allowProcessIsolation)
+  await confirmUnsandboxed(frontend, block.manifest.name, allowProcessIsolation)
   const gpus = new GpuPool(block.manifest.device_requirements.gpu === undefined ? [] : await probeGpus())
   const executor = await openEmbeddedExecutor(platform, {
     isolation: await detectIsolation(),

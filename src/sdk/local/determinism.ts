@@ -10,13 +10,13 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { fileBytes, openChecked } from '../../fs/other-users.ts'
 import { removeFolder } from '../../fs/remove-tree.ts'
 import { workFolder } from '../../fs/work-folder.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { folderBelow, copyResult } from '../../cli/job/result-folder.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
+import { fileBytes, openChecked } from '../../fs/read-file.ts'
+import { copyResult, folderBelow } from '../results/result-folder.ts'
 
 /** What several runs of a block on the same input say about its determinism. */
 interface RepeatedRuns {
@@ -71,7 +71,7 @@ export async function runRepeatedly(
     const [kept] = runs
     try {
       // not earlier, as files may get other names there
-      if (out !== undefined && kept !== undefined) await copyResult(kept.dir, kept.files, out)
+      if (out !== undefined && kept !== undefined) await copyResult(frontend, kept.dir, kept.files, out)
     } finally {
       await removeFolder(scratch)
     }

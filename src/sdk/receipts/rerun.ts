@@ -22,8 +22,9 @@ import type { ChunkLine, JobStatement } from '../../verification/rules/job-recei
 import type { Problems } from '../../verification/rules/sealed-file.ts'
 import { openBlockRunner } from '../local/block-sandbox.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
-import { requireTrustInReceipt } from '../../cli/consent.ts'
 import type { Frontend } from '../frontend.ts'
+import { approveOnce } from '../approval/approve.ts'
+import { networkCapabilities } from '../approval/capabilities.ts'
 
 /** Where to find the app and the input of a job, to run some of it again. */
 export interface RerunSources {
@@ -100,7 +101,7 @@ export async function rerunChunks(
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
-    await requireTrustInReceipt(file, of.app)
+    await approveOnce(frontend, file, networkCapabilities(of.app))
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
   try {

@@ -3,11 +3,10 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { obeyedText } from '../../fs/other-users.ts'
-import { checkNoTeamFolder } from '../../fs/private-folder.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { configFolder } from '../../util/paths.ts'
+import { readStateFile } from '../../fs/read-file.ts'
 
 /** The address of a node's HTTP API, and the token it asks for. */
 export interface Endpoint {
@@ -78,7 +77,7 @@ export async function readLogin(): Promise<Endpoint | undefined> {
 async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
   const file = endpointFile(dataDir)
   // another user may have taken the name since the node ran there, and would be sent jobs and secrets
-  const text = await obeyedText(file).catch((error: unknown) => {
+  const text = await readStateFile(file).catch((error: unknown) => {
     if (error instanceof NightshiftError) throw error
     const { code } = error as NodeJS.ErrnoException
     if (code === 'ENOENT' || code === 'ENOTDIR') return undefined
@@ -90,7 +89,6 @@ async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
     )
   })
   if (text === undefined) return undefined
-  await checkNoTeamFolder(file)
   const { url, token, pageUrl, ca, pid, boot, mark } = readObject(text, file)
   // the HTTP client would reject a token that no header can carry, and quote it in its message
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {

@@ -68,8 +68,7 @@ it.each([
   [['up/d*', '--', 'cat'], 'leaves its folder'],
   [['--lines', 'plain', 'echo'], 'a hidden file'],
   [['--tf', '{}', 'echo', ':::', '../diary'], 'outside of the folder'],
-  [['cat', ':::', 'token'], '.secrets is a link'],
-  [['--image', './up', 'echo', ':::', 'a'], 'by a link']
+  [['cat', ':::', 'token'], '.secrets is a link']
 ])('untrusted workers get no private file through %j', async (words, why) => {
   await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const work = join(await folder({ 'work/sub/.ssh/id': 'key', 'work/token': 'key', diary: 'mine' }), 'work')

@@ -4,11 +4,11 @@ import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { isHidden } from '../../../model/paths.ts'
 import { ledByLink, placeBehindLink } from '../../../fs/folder-files.ts'
-import { checkHardLinks } from '../../../fs/hard-links.ts'
-import { fileBytes, folderContains } from '../../../fs/other-users.ts'
 import type { Tell } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
+import { containsPath } from '../../../fs/entries.ts'
+import { fileBytes } from '../../../fs/read-file.ts'
 
 /** Where models lie in an image: each in the folder OWNER/NAME. */
 const MODELS = 'models'
@@ -70,7 +70,6 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
   const found: string[] = []
   for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
   await checkLinks(dir, found)
-  await checkHardLinks(found.map(path => join(dir, path)))
   if (found.length > 0) return found
   throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
     remedy: 'correct "folder" or "files" in image.json'
@@ -89,7 +88,7 @@ async function checkLinks(dir: string, paths: readonly string[]): Promise<void> 
   const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
   for (const path of paths) {
     const place = await realpath(join(root, path))
-    const isInside = folders.some(folder => folderContains(folder, place) && !isHidden(relative(folder, place)))
+    const isInside = folders.some(folder => containsPath(folder, place) && !isHidden(relative(folder, place)))
     if (isInside || place === join(root, path)) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${join(dir, path)} of a model leads to ${place} by a link`, {
       remedy: 'remove the link; or, if all who get the image may have that file, put a copy in its place'

@@ -5,8 +5,10 @@ import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../../model/errors.ts'
 import { anySpelling } from '../../../model/paths.ts'
-import { futurePlace, mayContain } from '../../../fs/folder-files.ts'
-import { fileText, isLedAway } from '../../../fs/other-users.ts'
+import { mayContain } from '../../../fs/folder-files.ts'
+import { realLocation, RootedDir } from '../../../fs/rooted-dir.ts'
+import { isRedirected } from '../../../fs/ownership.ts'
+import { fileText } from '../../../fs/read-file.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
@@ -114,10 +116,10 @@ const REQUIREMENTS = 'requirements.txt'
 export async function readRecipe(named: string): Promise<Recipe | undefined> {
   const path = resolve(named)
   // Trust goes by the real folder, so nothing else is read or run: ".." would begin at a stranger's link to a trusted
-  // one. A way by another user or by /proc stays, and makes none trusted.
+  // one. A way by another user stays, and makes none trusted.
   const place = await realpath(path).catch(() => undefined)
   if (place === undefined) return undefined
-  const dir = (await isLedAway(path, place)) ? path : place
+  const dir = isRedirected(path, place) ? path : place
   const file = join(dir, RECIPE)
   const text = await plainText(file).catch(throwIfUnsafe)
   if (text !== undefined) return await completeRecipe(dir, parse(text, file))
@@ -159,13 +161,13 @@ export async function runForRecipe({ dir, python, script }: Recipe): Promise<(fi
   const lists = [python, script?.python].flatMap(name => (name === undefined ? [] : join(dir, name)))
   const places = new Set<string>()
   for (const list of lists) {
-    const place = await futurePlace(list)
+    const place = new RootedDir(list).path
     if (places.has(place)) continue
     places.add(place)
     const text = await plainText(place).catch(() => '')
     for (const [, name = ''] of text.matchAll(NAMED_FOR_PIP)) lists.push(resolve(dirname(list), name))
   }
-  const run = script === undefined ? undefined : await futurePlace(join(dir, script.run))
+  const run = script === undefined ? undefined : realLocation(join(dir, script.run))
   const named = new Set([...places, ...(run === undefined ? [] : [run])].map(anySpelling))
   return given => {
     const file = anySpelling(given)

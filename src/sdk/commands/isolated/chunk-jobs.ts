@@ -4,7 +4,6 @@ import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
 import { askLasting, type Following, followLogs } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
-import { checkNoLink } from '../../client/sent-files.ts'
 import { uploadBlock } from '../../client/uploads.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineView } from '../../../coordinator/reports/views.ts'
@@ -122,8 +121,6 @@ export class ChunkJobs<C extends FilledCommand> {
     const { name, recipeDir } = image
     const { events, signal } = this.#session
     const client = await this.#following.connect()
-    if (recipeDir !== undefined && tryStat(recipeDir) !== undefined)
-      await checkNoLink(client, recipeDir, this.#request.trust ?? 'private')
     await (events.provideImage?.(name, recipeDir) ??
       imageTools(UNATTENDED).provideImage(client, name, recipeDir, signal))
   }

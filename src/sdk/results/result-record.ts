@@ -2,8 +2,9 @@ import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkRelativePath } from '../../model/paths.ts'
-import { checkOwner, ownText, withHeldFolder } from '../../fs/other-users.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
+import { checkOwner } from '../../fs/ownership.ts'
+import { ownText } from '../../fs/read-file.ts'
 
 /** Says which files of a folder are a result, so that the next one can replace them and nothing else. */
 export const RESULT_RECORD = '.nightshift-result.json'
@@ -27,7 +28,7 @@ export async function modifiedMsOf(file: string): Promise<number | undefined> {
 export async function writeResultRecord(dir: string, job: string, times: ResultTimes): Promise<void> {
   const files = [...times].flatMap(([path, modifiedMs]) => (modifiedMs === undefined ? [] : { path, modifiedMs }))
   const record: ResultRecord = { job, files }
-  await withHeldFolder(join(dir, RESULT_RECORD), async held => await replaceFile(held, JSON.stringify(record)))
+  await replaceFile(join(dir, RESULT_RECORD), JSON.stringify(record))
 }
 
 /**
@@ -39,7 +40,7 @@ export async function earlierFiles(dir: string): Promise<ResultTimes> {
   for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))
     if ((await modifiedMsOf(full)) !== modifiedMs) continue
-    await checkOwner(full)
+    checkOwner(full)
     found.set(path, modifiedMs)
   }
   return found
@@ -49,7 +50,7 @@ async function readRecord(dir: string): Promise<ResultRecord['files']> {
   const file = join(dir, RESULT_RECORD)
   if (!existsSync(file)) return []
   // another user of the machine does know the times
-  await checkOwner(file)
+  checkOwner(file)
   const text = await ownText(file).catch(() => undefined)
   if (text === undefined) return []
   try {

@@ -1,24 +1,22 @@
 import { constants, existsSync } from 'node:fs'
 import { lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
-import { basename, dirname, join, posix, resolve } from 'node:path'
+import { dirname, join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import type { Nightshift } from '../client/nightshift.ts'
 import { backupName } from '../../fs/operations.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
-import { autoLoadedIn } from '../../sdk/auto-loaded.ts'
+import { autoLoadedIn } from '../auto-loaded.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { anySpelling, checkRelativePath, keptName } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
-import { type ByteCounter, withByteProgress } from '../progress.ts'
+import type { Frontend, TransferCounter } from '../frontend.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { existingPart } from '../../fs/folder-files.ts'
-import { checkOwner, fileBytes, makeFolders, withHeldFolder, withoutWayUp } from '../../fs/other-users.ts'
 import { modeAfter, openNew } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { holdsTrusted } from '../../sdk/trusted-folders.ts'
-import { say } from '../output.ts'
 import { earlierFiles, modifiedMsOf, RESULT_RECORD, type ResultTimes, writeResultRecord } from './result-record.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { holdsTrusted } from '../approval/protected-files.ts'
 
 /** Other files of a result folder that are named; the rest is counted. */
 const MOST_NAMES = 3
@@ -28,6 +26,7 @@ const MOST_NAMES = 3
  * @throws NS_E_USAGE for an address: only the coordinator writes to those, and only for a job that says so
  */
 export async function saveResult(
+  frontend: Frontend,
   client: Nightshift,
   jobId: string,
   dir: string,
@@ -37,7 +36,7 @@ export async function saveResult(
     throw new NightshiftError('NS_E_USAGE', `${dir} is no folder of this machine`, {
       remedy: 'a job writes to an address when "job run" names it; here give a folder'
     })
-  return await saveFiles(client, jobId, await client.jobs.outputs(jobId), dir, signal)
+  return await saveFiles(frontend, client, jobId, await client.jobs.outputs(jobId), dir, signal)
 }
 
 /**
@@ -47,6 +46,7 @@ export async function saveResult(
  * @throws NS_E_USAGE for hidden files in a folder that is used for other things
  */
 export async function saveFiles(
+  frontend: Frontend,
   client: Nightshift,
   jobId: string,
   made: readonly FileRef[],
@@ -54,14 +54,15 @@ export async function saveFiles(
   signal?: AbortSignal
 ): Promise<readonly FileRef[]> {
   const files = await replaceResult(
+    frontend,
     dir,
     jobId,
     made,
-    async (files, times) => await downloadFiles(client, files, dir, 'the result', signal, times)
+    async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
   )
   const others = await otherFiles(dir, files)
   if (others.length > 0)
-    say(
+    frontend.say(
       `warning: ${dir} also holds what is not of this job: ${others.slice(0, MOST_NAMES).join(', ')}` +
         (others.length > MOST_NAMES ? ` and ${others.length - MOST_NAMES} more` : '')
     )
@@ -69,9 +70,14 @@ export async function saveFiles(
 }
 
 /** Copies the result of an app that is tried here below `dir`. */
-export async function copyResult(from: string, files: readonly FileRef[], dir: string): Promise<void> {
+export async function copyResult(
+  frontend: Frontend,
+  from: string,
+  files: readonly FileRef[],
+  dir: string
+): Promise<void> {
   const given = new Map(files.map(({ path }) => [keptName(path), path]))
-  await replaceResult(dir, 'test', files, async (files, times) => {
+  await replaceResult(frontend, dir, 'test', files, async (files, times) => {
     for (const { path } of files) {
       const isOfUser = !times.has(path) && existsSync(join(dir, path))
       await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
@@ -91,29 +97,28 @@ export async function saveBelow(
     for await (const _ of file.data) continue
     return
   }
-  const target = await withHeldFolder(await placeBelow(dir, file.path), openNew)
+  const target = await openNew(await new RootedDir(dir).prepare(checkRelativePath(file.path)))
   await pipeline(file.data, target.createWriteStream())
 }
 
 /** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
 async function replaceResult(
-  named: string,
+  frontend: Frontend,
+  dir: string,
   job: string,
   made: readonly FileRef[],
   bring: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
 ): Promise<readonly FileRef[]> {
-  const dir = withoutWayUp(named)
   // a result with a file of this name could have other files removed, and with a folder of it stop later results
   const files = made
     .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
     // checks go by the spelling that is written
     .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
-  await checkResultFolder(named)
   await folderBelow(dir, '.')
   const times = await earlierFiles(dir)
   const earlier = new Set(times.keys())
   await checkObeyed(dir, files, earlier)
-  await setOwnFilesAside(dir, files, earlier)
+  await setOwnFilesAside(frontend, dir, files, earlier)
   await bring(files, times).catch(async (error: unknown) => {
     // what has come is not the user's; the reason of the break matters more than that of this
     await writeResultRecord(dir, job, times).catch(() => undefined)
@@ -121,22 +126,14 @@ async function replaceResult(
   })
   const renamed = made.find(({ path }) => keptName(path) !== path)
   if (renamed !== undefined)
-    say(
+    frontend.say(
       `warning: ${renamed.path} is ${join(dir, keptName(renamed.path))}, as git runs what the settings there name; ` +
         'if you trust them, remove the ending .off'
     )
   const removed = await removeEarlier(dir, files)
   await writeResultRecord(dir, job, new Map(files.map(({ path }) => [path, times.get(path)])))
-  if (removed > 0) say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
+  if (removed > 0) frontend.say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
   return files
-}
-
-/**
- * The user typed this path, so its symlinks are trusted.
- * @throws NS_E_PATH_UNSAFE if another user was first to create a part of it in a directory like /tmp
- */
-export async function checkResultFolder(dir: string): Promise<void> {
-  await checkOwner(existingPart(resolve(dir)))
 }
 
 /**
@@ -144,18 +141,8 @@ export async function checkResultFolder(dir: string): Promise<void> {
  * @throws NS_E_PATH_UNSAFE if a symlink below `dir` leads out of it
  */
 export async function folderBelow(dir: string, path: string): Promise<string> {
-  new RootedDir(dir).confine(join(path, 'file'))
-  const folder = withoutWayUp(join(dir, path))
-  await makeFolders(folder)
-  // not earlier, or another user could make it meanwhile
-  await checkOwner(folder)
-  return folder
-}
-
-/** Where a file of a result goes; its folder is made. */
-export async function placeBelow(dir: string, path: string): Promise<string> {
-  const checked = checkRelativePath(path)
-  return join(await folderBelow(dir, dirname(checked)), basename(checked))
+  await new RootedDir(dir).prepare(join(path, 'file'))
+  return join(dir, path)
 }
 
 /** A stranger may have made the result. */
@@ -189,6 +176,7 @@ async function checkObeyed(dir: string, files: readonly FileRef[], earlier: Read
  * @param results the files that may be replaced, and gets those that come; without it, all that are there now
  */
 export async function downloadFiles(
+  frontend: Frontend,
   client: Nightshift,
   files: readonly FileRef[],
   dir: string,
@@ -199,19 +187,19 @@ export async function downloadFiles(
   await folderBelow(dir, '.')
   const times: ResultTimes = results ?? new Map<string, number>()
   if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
+  const root = new RootedDir(dir)
   const total = files.reduce((sum, { size }) => sum + size, 0)
-  await withByteProgress(`fetching ${what}`, total, async counter => {
+  await frontend.transfer(`fetching ${what}`, total, async counter => {
     for (const file of files) {
-      const place = await placeBelow(dir, file.path)
-      await withHeldFolder(place, async target => {
-        const whole = await downloadBeside(client, file, target, counter, signal)
-        if (whole === undefined) return
-        // a coordinator can name thousands of likely files, and hold any back until the user has written one
-        if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target))) await setAside(place)
-        const time = await modifiedMsOf(whole)
-        await rename(whole, target)
-        times.set(file.path, time)
-      })
+      const target = await root.prepare(checkRelativePath(file.path))
+      const whole = await downloadBeside(client, file, target, counter, signal)
+      if (whole === undefined) continue
+      // a coordinator can name thousands of likely files, and hold any back until the user has written one
+      if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
+        await setAside(frontend, join(dir, file.path))
+      const time = await modifiedMsOf(whole)
+      await rename(whole, target)
+      times.set(file.path, time)
     }
   })
 }
@@ -228,7 +216,7 @@ async function downloadBeside(
   client: Nightshift,
   file: FileRef,
   target: string,
-  counter: ByteCounter,
+  counter: TransferCounter,
   signal?: AbortSignal
 ): Promise<string | undefined> {
   const there = await stat(target).catch(() => undefined)
@@ -265,24 +253,30 @@ async function downloadBeside(
 }
 
 /** Renames files that stand in the way of a result and are not an earlier one, or were changed since. */
-async function setOwnFilesAside(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
+async function setOwnFilesAside(
+  frontend: Frontend,
+  dir: string,
+  files: readonly FileRef[],
+  earlier: ReadonlySet<string>
+): Promise<void> {
+  const root = new RootedDir(dir)
   let isRenamed = false
   for (const file of files) {
-    const full = await placeBelow(dir, file.path)
+    const full = await root.prepare(file.path)
     const there = await stat(full).catch(() => undefined)
     if (there?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
-    await setAside(full)
+    await setAside(frontend, join(dir, file.path))
     isRenamed = true
   }
   // the result may have one of the new names too
-  if (isRenamed) await setOwnFilesAside(dir, files, earlier)
+  if (isRenamed) await setOwnFilesAside(frontend, dir, files, earlier)
 }
 
 /** Renames a file of the user that stands in the way, and says so. */
-export async function setAside(file: string): Promise<void> {
+export async function setAside(frontend: Frontend, file: string): Promise<void> {
   const name = backupName(file)
-  await withHeldFolder(file, async held => await rename(held, join(dirname(held), basename(name))))
-  say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
+  await rename(file, name)
+  frontend.say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
 }
 
 /** Removes what the result before left, unless it was changed since or belongs to the new one. Returns how many. */
@@ -293,11 +287,11 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
   for (const path of (await earlierFiles(dir)).keys()) {
     const full = join(dir, checkRelativePath(path))
     if (kept.has(path) || !root.contains(root.locate(path))) continue
-    await withHeldFolder(full, removeFile)
+    await removeFile(full)
     removed++
     // only empty folders can be removed this way
     for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))
-      await withHeldFolder(join(dir, folder), rmdir).catch(() => undefined)
+      await rmdir(join(dir, folder)).catch(() => undefined)
   }
   return removed
 }
