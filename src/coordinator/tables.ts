@@ -10,7 +10,7 @@ import { type Attempt, listSize } from './attempt.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Incident, KnownMachine, Spending } from './state.ts'
 
-// everything a coordinator keeps in its database, but for the ledger, which has keys of its own (billing/ledger/ledger.ts)
+// Everything a coordinator stores, except the ledger, which has its own keys (billing/ledger/ledger.ts).
 
 /** Counts the starts of this coordinator. */
 export const INCARNATION = stored('incarnation').value<number>()
