@@ -29,6 +29,13 @@ module.exports = {
   forbidden: [
     ...upward,
     {
+      name: 'cli-is-a-frontend',
+      severity: 'error',
+      comment: 'cli/ only parses, prompts and prints: other code reaches the user through sdk/frontend.ts',
+      from: { path: '^src/', pathNot: pathOf(['cli', 'compat']) },
+      to: { path: pathOf(['cli']) }
+    },
+    {
       name: 'rules-stay-pure',
       severity: 'error',
       comment: 'rules take what they need as parameters: they import the model, messages and each other, nothing else',

@@ -1,10 +1,9 @@
 import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
-import type { ApiClient } from '../sdk/client/api-client.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import type { ImageView } from '../server/api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-folder.ts'
-import { OWN, readRecipe } from '../runtime/images/recipes/recipe.ts'
+import { readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { imageTools } from '../sdk/images.ts'
@@ -50,19 +49,6 @@ async function list(command: CommandOptions): Promise<void> {
 async function pull(name: string, command: CommandOptions): Promise<void> {
   const image = await pullImage(await findCoordinator(command.data), name)
   printResult(command.output, image, `${image.name} is here: ${formatBytes(image.bytes)}, ${image.id}`)
-}
-
-/** Whether jobs get an image by this name that no registry gives to all. Only a pull tells which one they get. */
-export async function isOwnImage(client: ApiClient, name: string, signal?: AbortSignal): Promise<boolean> {
-  // also where it is not there yet: a recipe of the user may bring it for this very job
-  if (name.startsWith(OWN)) return true
-  try {
-    return !(await pullImage(client, name, signal, { onlyOwn: true })).isPublic
-  } catch (error) {
-    // it is public, may be made later, or needs the login of its block
-    if (error instanceof NightshiftError && ['NS_E_IMAGE', 'NS_E_UNREACHABLE'].includes(error.code)) return false
-    throw error
-  }
 }
 
 async function importImage(file: string, command: CommandOptions & { readonly name: string }): Promise<void> {

@@ -1,23 +1,18 @@
-import { existsSync } from 'node:fs'
-import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { LIST_BYTES } from '../sdk/client/answer-room.ts'
-import type { ApiClient } from '../sdk/client/api-client.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import { scaffoldTemplate } from '../data/blocks/scaffold.ts'
 import { readTemplate } from '../data/blocks/template.ts'
-import { TemplateSchema } from '../model/block.ts'
-import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { StoredTemplate } from '../server/service/records.ts'
 import { quoted } from '../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
-import { resolveOutput } from '../fs/ownership.ts'
-import { recordApproval, revokeApproval } from '../sdk/approval/store.ts'
+import { recordApproval } from '../sdk/approval/store.ts'
 import { requireApproval } from '../sdk/approval/approve.ts'
 import { showsName, templateCapabilities, templateReplacement } from '../sdk/approval/capabilities.ts'
 import { TERMINAL } from './terminal.ts'
+import { createTemplateFile, pullTemplate, fetchTemplate } from '../sdk/jobs/stored-templates.ts'
 
 export function define(template: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
@@ -40,7 +35,7 @@ interface FileCommand extends CommandOptions {
 }
 
 async function create(id: string, { app, output, out }: FileCommand & { readonly app?: string }): Promise<void> {
-  const file = await writeNew(out ?? `${id}.json`, scaffoldTemplate(id, app))
+  const file = await createTemplateFile(out ?? `${id}.json`, scaffoldTemplate(id, app))
   await recordApproval(resolve(file))
   printResult(
     output,
@@ -50,23 +45,6 @@ async function create(id: string, { app, output, out }: FileCommand & { readonly
       : `${file} is a template: it cuts the input by lines and joins the results; change it as you need`,
     `  nightshift template push ${file}`
   )
-}
-
-/** Never writes over a file that somebody may have changed. */
-async function writeNew(path: string, template: object): Promise<string> {
-  const file = await open(resolveOutput(path), 'wx').catch((error: unknown) => {
-    if (error instanceof NightshiftError) throw error
-    const isThere = (error as NodeJS.ErrnoException).code === 'EEXIST'
-    throw new NightshiftError('NS_E_USAGE', isThere ? `${path} exists already` : errorMessage(error), {
-      remedy: 'choose another file with --out'
-    })
-  })
-  try {
-    await file.writeFile(`${JSON.stringify(template, undefined, 2)}\n`)
-  } finally {
-    await file.close()
-  }
-  return path
 }
 
 async function push(file: string, command: CommandOptions & { readonly public?: boolean }): Promise<void> {
@@ -81,25 +59,10 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
 }
 
-async function stored(client: ApiClient, id: string): Promise<StoredTemplate> {
-  return await client.get<StoredTemplate>(`/v1/dev/templates/${encodeURIComponent(id)}`)
-}
-
-/**
- * No other fields, as the coordinator may be anybody's and suggests the name of the file: an image.json would be the
- * recipe of the app beside it, and npm runs the scripts of a package.json.
- */
-const IN_FILES = new Set(Object.keys(TemplateSchema.properties))
-
 async function pull(id: string, { data, output, out }: FileCommand): Promise<void> {
   const client = await findCoordinator(data)
   const file = out ?? `${id}.json`
-  const fields = Object.entries(await stored(client, id)).filter(
-    ([name, value]) => value !== null && IN_FILES.has(name)
-  )
-  // one that is there stays, and so does the trust in it
-  if (!existsSync(file)) await revokeApproval(file)
-  await writeNew(file, { ...Object.fromEntries(fields), id })
+  await pullTemplate(client, id, file)
   printResult(
     output,
     { id, file },
@@ -108,7 +71,7 @@ async function pull(id: string, { data, output, out }: FileCommand): Promise<voi
 }
 
 async function get(id: string, { data, output }: CommandOptions): Promise<void> {
-  const template = await stored(await findCoordinator(data), id)
+  const template = await fetchTemplate(await findCoordinator(data), id)
   if (output === 'json') printJson(template)
   else print(JSON.stringify(template, undefined, 2))
 }

@@ -3,11 +3,12 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
-import { saveInput } from '../../src/cli/job/job-get.ts'
+import { saveInput } from '../../src/sdk/results/job-files.ts'
 import type { ChunkView } from '../../src/coordinator/access/chunks.ts'
 import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 import { localNetwork } from '../support/network.ts'
+import { TERMINAL } from '../../src/cli/terminal.ts'
 
 it('files of the user stay where the input of a chunk has their names', async () => {
   const network = await localNetwork(0)
@@ -20,9 +21,9 @@ it('files of the user stay where the input of a chunk has their names', async ()
   const input = { ...(await client.upload(Readable.from([Buffer.from('chunk')]))), isHere: true }
   const chunk = { input, environment: {} } as ChunkView
   const out = await folder({ 'data.bin': 'my data', 'params.json': 'my parameters' })
-  await saveInput(client, chunk, out)
+  await saveInput(TERMINAL, client, chunk, out)
   // the same again sets nothing aside
-  await saveInput(client, chunk, out)
+  await saveInput(TERMINAL, client, chunk, out)
   const texts = (await readdir(out)).sort().map(async name => await readFile(join(out, name), 'utf8'))
   expect(await Promise.all(texts)).toEqual(['chunk', 'my data', '{}\n', 'my parameters'])
 })

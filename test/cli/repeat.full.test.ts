@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { runRepeatedly } from '../../src/sdk/local/determinism.ts'
-import { testExample } from '../../src/cli/app/app-test.ts'
+import { testExample } from '../../src/sdk/local/self-test.ts'
 import { type BlockSandbox, openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 import { FULL } from '../support/full.ts'
@@ -176,16 +176,16 @@ describe('runs of the same chunk', () => {
   )
 
   it('are made of the example before an app is pushed, which is refused when they differ', async () => {
-    await expect(testExample(await block(`${OUT}.write(os.urandom(8).hex())`))).rejects.toMatchObject({
+    await expect(testExample(TERMINAL, await block(`${OUT}.write(os.urandom(8).hex())`))).rejects.toMatchObject({
       code: 'NS_E_NOT_DETERMINISTIC',
       message: expect.stringContaining('out.txt differs, probably in random identifiers') as string,
       remedy: expect.stringContaining('"fuzzy"') as string
     })
-    await expect(testExample(await block('sys.exit(4)'))).rejects.toMatchObject({
+    await expect(testExample(TERMINAL, await block('sys.exit(4)'))).rejects.toMatchObject({
       code: 'NS_E_APP_FAILED',
       message: expect.stringContaining('exited with code 4') as string
     })
-    await testExample(await block(`${OUT}.write('x')`))
+    await testExample(TERMINAL, await block(`${OUT}.write('x')`))
   })
 
   it.runIf(FULL)('use the parameters of the example', async () => {
@@ -195,6 +195,6 @@ describe('runs of the same chunk', () => {
       {},
       { 'example/params.json': '{"n": 3}' }
     )
-    await testExample(made)
+    await testExample(TERMINAL, made)
   })
 })

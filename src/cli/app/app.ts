@@ -1,7 +1,6 @@
-import { basename, join, resolve } from 'node:path'
+import { basename, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
 import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
-import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
@@ -10,10 +9,9 @@ import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/bl
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
-import { blockToSend, sayElsewhere } from '../connection.ts'
-import { pushBlock } from '../../sdk/client/uploads.ts'
+import { sayElsewhere } from '../connection.ts'
 import { givenText } from '../../fs/read-text.ts'
-import { namesFolder } from '../user-input.ts'
+import { namesFolder } from '../../sdk/jobs/prepare-job.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
@@ -31,13 +29,8 @@ import { TERMINAL } from '../terminal.ts'
 import type { TestCommand } from './app-test.ts'
 import { recordApproval } from '../../sdk/approval/store.ts'
 import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
-import {
-  blockCapabilities,
-  blockReplacement,
-  showsName,
-  templateCapabilities
-} from '../../sdk/approval/capabilities.ts'
-import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
+import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
+import type { PushOptions } from '../../sdk/push-block.ts'
 
 /** `app` commands work on apps, `engine` commands on partitioners and assemblers. */
 type Noun = 'app' | 'engine'
@@ -95,7 +88,7 @@ export function define(group: Command, run: Run): void {
   // loaded here because it brings all sandboxes with it
   test.action(
     run(async (dir: string, command: TestCommand) =>
-      !isApp && builtinEngines.get(dir).length > 0 && !(await namesFolder(dir))
+      !isApp && builtinEngines.get(dir).length > 0 && !(await namesFolder(TERMINAL, dir))
         ? (await import('./partitioner-test.ts')).testPartitioner(dir, command)
         : (await import('./app-test.ts')).testBlock(dir, command)
     )
@@ -104,7 +97,7 @@ export function define(group: Command, run: Run): void {
   const pushed = command('push <dir>', 'register it under name@version')
     .option('--force', 'replace what was pushed under the same version')
     .option('--hidden', 'send its hidden files to machines of others too')
-    .action(run(async (dir: string, given: PushCommand) => push(noun, dir, given)))
+    .action(run(async (dir: string, given: CommandOptions & PushOptions) => push(noun, dir, given)))
   if (isApp) pushed.option('--no-self-test', 'do not run its example three times to see whether the results agree')
   command('list', `all ${noun}s that jobs can name`).action(run(async (given: CommandOptions) => list(noun, given)))
   command('get <tag>', 'one of them').action(run(async (tag: string, given: CommandOptions) => get(noun, tag, given)))
@@ -225,29 +218,13 @@ function nounOf(kind: BlockKind): Noun {
   return kind === 'app' ? 'app' : 'engine'
 }
 
-interface PushCommand extends CommandOptions {
-  readonly force?: boolean
-  readonly hidden?: boolean
-  readonly selfTest?: boolean
-}
-
-async function push(noun: Noun, dir: string, command: PushCommand): Promise<void> {
+async function push(noun: Noun, dir: string, command: CommandOptions & PushOptions): Promise<void> {
   const read = await readFolder(noun, dir)
   await requireApproval(TERMINAL, read.dir, blockCapabilities(read.block))
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
-  await approveForCluster(TERMINAL, [read], client)
-  const folder = await blockToSend(client, read, command)
-  if (noun === 'app' && command.selfTest !== false) await (await import('./app-test.ts')).testExample(folder, client)
-  else if (noun === 'app')
-    say('pushed without a test: jobs will show whether its results are as deterministic as it says')
-  const mode = command.force === true ? 'replace' : true
-  const pushed = await withPushedEngines(client, folder, mode, command)
-  // its user has seen the name of the folder, but perhaps not the one in the manifest
-  if (!showsName(dir, folder.block.manifest.name))
-    await requireApproval(TERMINAL, pushed.dir, async () => await blockReplacement(client, pushed))
-  const { tag, hash, isTemplateStored } = await pushBlock(client, pushed, mode)
-  const id = folder.template?.id
+  const { pushFolder } = await import('../../sdk/push-block.ts')
+  const { tag, hash, isTemplateStored, templateId: id } = await pushFolder(TERMINAL, client, read, dir, command)
   if (id !== undefined && !isTemplateStored)
     say(
       `warning: the template ${id} stays as it is, as it did not come with this ${noun}; ` +
@@ -255,31 +232,6 @@ async function push(noun: Noun, dir: string, command: PushCommand): Promise<void
     )
   const template = isTemplateStored ? `, with the template ${id ?? ''}` : ''
   printResult(command.output, { tag, hash }, `pushed ${tag}${template}; jobs may use it by that name`)
-}
-
-/** Engines in folders beside the template are pushed too, and the template then names their tags. */
-async function withPushedEngines(
-  client: Nightshift,
-  folder: BlockFolder,
-  mode: true | 'replace',
-  command: PushCommand
-): Promise<BlockFolder> {
-  if (folder.template === undefined) return folder
-  const template = { ...folder.template }
-  await requireApproval(
-    TERMINAL,
-    join(folder.dir, 'template.json'),
-    templateCapabilities(join(folder.dir, 'template.json'), { ...template, app: undefined })
-  )
-  for (const kind of ENGINE_TYPES)
-    if (template[kind].startsWith('./')) {
-      const engine = await blockToSend(client, await readBlock(join(folder.dir, template[kind]), kind), command)
-      await requireApproval(TERMINAL, engine.dir, blockCapabilities(engine.block))
-      await approveForCluster(TERMINAL, [engine], client)
-      await requireApproval(TERMINAL, engine.dir, async () => await blockReplacement(client, engine))
-      template[kind] = (await pushBlock(client, engine, mode)).tag
-    }
-  return { ...folder, template }
 }
 
 async function list(noun: Noun, command: CommandOptions): Promise<void> {

@@ -2,8 +2,6 @@ import { existsSync } from 'node:fs'
 import { cp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
-import { builtinEngines } from '../../data/engines/engines.ts'
-import { checkPart } from '../../data/engines/parts.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobError } from '../../model/job.ts'
 import { cacheFolder } from '../../util/paths.ts'
@@ -11,14 +9,8 @@ import { workFolder } from '../../fs/work-folder.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { Leaving } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
-import {
-  type Example,
-  type ExampleCase,
-  libraryOf,
-  prepareExample,
-  withoutSamples
-} from '../../sdk/examples/catalog.ts'
-import { checkResult, type ExampleVerdict } from '../../sdk/examples/check.ts'
+import { type Example, libraryOf, prepareExample, withoutSamples } from '../../sdk/examples/catalog.ts'
+import { checkResult, type ExampleVerdict, checkParts } from '../../sdk/examples/check.ts'
 import { coordinatorRuns } from '../../sdk/client/connect.ts'
 import { TERMINAL } from '../terminal.ts'
 import { fileBytes } from '../../fs/read-file.ts'
@@ -78,14 +70,6 @@ export async function runAndCheck(example: Example, options: RunOptions): Promis
     ...(chosen === undefined ? {} : { chosen, chunks: job?.chunks.total ?? 0 })
   })
   return { ...ran, verdict }
-}
-
-/** A cluster of this machine would refuse the job for what is missing, but only after its data was fetched. */
-async function checkParts(chosen: ExampleCase | undefined): Promise<void> {
-  if (chosen === undefined) return
-  const { partitioner, assembler } = chosen
-  for (const engine of [builtinEngines.partitioner(partitioner), builtinEngines.assembler(assembler)])
-    if (engine !== undefined && 'program' in engine) await checkPart(engine)
 }
 
 /** Runs the example, as often as it says; each job after the first finds results of the one before in its folder. */

@@ -10,7 +10,7 @@ import { awayText } from '../connection.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { type CommandOptions, EXIT, print, printJson, say } from '../output.ts'
 import { roundedAmount } from '../../util/format.ts'
-import { saveInput, saveReceipt } from './job-get.ts'
+import { saveInput, saveReceipt } from '../../sdk/results/job-files.ts'
 import { Leaving } from '../leaving.ts'
 import { JobProgress } from './job-progress.ts'
 import { TERMINAL } from '../terminal.ts'
@@ -117,7 +117,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   const receipt = isLocal ? `${out}.receipt.json` : undefined
   // it has the parameters and the names of the files, and lies outside of a folder that may be closed to others
   if (receipt !== undefined)
-    await saveReceipt(client, job.id, receipt, leaving.signal, (await stat(resolve(out))).mode & 0o666)
+    await saveReceipt(TERMINAL, client, job.id, receipt, leaving.signal, (await stat(resolve(out))).mode & 0o666)
   if (output === 'json') printReport(job, out)
   else {
     print(`done: ${counted(files.length, 'file')} in ${out}, ${costText(job)}`)
@@ -220,7 +220,7 @@ async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: 
   const chunk = await client.jobs.chunk(job.id, lost.chunk)
   // nobody has asked for this copy of the input, and other users may read the current folder
   await mkdir(`job-${job.id}`, { recursive: true, mode: 0o700 })
-  const { data, out } = await saveInput(client, chunk, undefined, leaving.signal)
+  const { data, out } = await saveInput(TERMINAL, client, chunk, undefined, leaving.signal)
   const params = Object.entries(chunk.environment.params ?? {}).map(
     ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`
   )

@@ -5,9 +5,8 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
 import type { JobView } from '../../model/job.ts'
-import { blockToSend, queryOf, sayAway } from '../connection.ts'
+import { queryOf, sayAway } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import { uploadBlock } from '../../sdk/client/uploads.ts'
 import {
   addCommand,
   anyWhole,
@@ -276,7 +275,10 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
-  const mended = app === undefined ? undefined : await uploadApp(client, app, id, command)
+  const mended =
+    app === undefined
+      ? undefined
+      : await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, command)
   const job = await client.jobs.retry(id, mended, { assembler, params })
   const { total, done } = job.chunks
   const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
@@ -290,14 +292,4 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
   }
   say(text)
   return await (await import('./job-wait.ts')).waitForJob(job.id, command)
-}
-
-/** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
-async function uploadApp(client: Nightshift, name: string, jobId: string, { hidden }: RetryCommand): Promise<string> {
-  const { blockOrTag } = await import('../../sdk/jobs/prepare-job.ts')
-  const app = await blockOrTag(TERMINAL, name, 'app')
-  await (await import('../../sdk/approval/unsandboxed.ts')).approveForCluster(TERMINAL, [app], client)
-  if (typeof app === 'string') return app
-  const { trust } = (await client.jobs.get(jobId)).verification
-  return `sha256:${(await uploadBlock(client, await blockToSend(client, app, { hidden, trust }), false)).hash}`
 }

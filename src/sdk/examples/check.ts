@@ -1,6 +1,8 @@
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { ExampleCase } from './catalog.ts'
+import { builtinEngines } from '../../data/engines/engines.ts'
+import { checkPart } from '../../data/engines/parts.ts'
 
 /** What the check.mjs of an example finds in a result. */
 export interface ExampleVerdict {
@@ -33,4 +35,12 @@ export async function checkResult(example: string, folders: Checked): Promise<Ex
   } catch (error) {
     return { checks: [{ what: `the result can be read: ${String(error)}`, holds: false }] }
   }
+}
+
+/** A cluster of this machine would refuse the job for what is missing, but only after its data was fetched. */
+export async function checkParts(chosen: ExampleCase | undefined): Promise<void> {
+  if (chosen === undefined) return
+  const { partitioner, assembler } = chosen
+  for (const engine of [builtinEngines.partitioner(partitioner), builtinEngines.assembler(assembler)])
+    if (engine !== undefined && 'program' in engine) await checkPart(engine)
 }

@@ -1,4 +1,5 @@
 import { basename, join } from 'node:path'
+import { lstat, stat } from 'node:fs/promises'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
@@ -13,13 +14,13 @@ import { NightshiftError } from '../../model/errors.ts'
 import { addressOf, isRemote, locationOf } from '../../model/address.ts'
 import { buildJob } from './build-job.ts'
 import { defaultParams, jobConfig, type BlockParams, templateEngine } from './template-defaults.ts'
-import { approveSharing } from '../../cli/connection.ts'
-import { namesFolder } from '../../cli/user-input.ts'
+import { approveSharing, blockToSend } from '../approval/sharing.ts'
 import type { JobOptions } from './options.ts'
 import { mergeParams } from './params.ts'
 import type { Frontend } from '../frontend.ts'
 import { approveBuild, requireApproval } from '../approval/approve.ts'
 import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
+import { uploadBlock } from '../client/uploads.ts'
 
 /** A job that was read and checked on this machine; nothing is sent yet. */
 export interface PreparedJob {
@@ -94,7 +95,7 @@ const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 /** A folder if there is one of this name, else the name of a pushed block or built-in engine. */
 export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
-  if (await namesFolder(name)) {
+  if (await namesFolder(frontend, name)) {
     const folder = await readBlockWithPackages(
       name,
       kind,
@@ -188,7 +189,7 @@ export async function uploadJob(
     hidden: options.hidden,
     trust: options.trust,
     signal,
-    approve: async folder => await approveSharing(client, folder, signal),
+    approve: async folder => await approveSharing(frontend, client, folder, signal),
     onBlock: async (kind, sent) =>
       kind === 'app' ? await sayWhichApp(frontend, client, options.app ?? '', sent) : undefined
   })
@@ -226,4 +227,31 @@ function nameOf({ app, options }: PreparedJob): string {
 
 function pick(from: object, keys: readonly string[]): Record<string, unknown> {
   return Object.fromEntries(Object.entries(from).filter(([key, value]) => keys.includes(key) && value !== undefined))
+}
+
+/**
+ * Whether the name of a block means a folder. A bare one may mean a pushed or built-in block too, and in /tmp any user
+ * can make a folder of that name: their block would get the input.
+ */
+async function namesFolder(frontend: Frontend, name: string): Promise<boolean> {
+  const entry = await lstat(name).catch(() => undefined)
+  if (entry === undefined || (await stat(name).catch(() => undefined))?.isDirectory() !== true) return false
+  if (/^\.|[/\\]/.test(name) || [0, process.getuid?.(), (await stat('.')).uid].includes(entry.uid)) return true
+  frontend.say(`the folder ${name} here belongs to another user and is not used; if you mean it, write ./${name}`)
+  return false
+}
+
+/** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
+export async function uploadApp(
+  frontend: Frontend,
+  client: Nightshift,
+  name: string,
+  jobId: string,
+  { hidden }: Pick<JobOptions, 'hidden'>
+): Promise<string> {
+  const app = await blockOrTag(frontend, name, 'app')
+  await (await import('../approval/unsandboxed.ts')).approveForCluster(frontend, [app], client)
+  if (typeof app === 'string') return app
+  const { trust } = (await client.jobs.get(jobId)).verification
+  return `sha256:${(await uploadBlock(client, await blockToSend(frontend, client, app, { hidden, trust }), false)).hash}`
 }

@@ -1,0 +1,42 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { findCoordinator, connectWorker } from './client/connect.ts'
+import { cacheFolder } from '../util/paths.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+
+/** A link to the page of a node that runs here, or that this user has logged in to. */
+export async function pageLink({ data, isWorker = false }: { readonly data?: string; readonly isWorker?: boolean }) {
+  const client = isWorker ? await connectWorker(data) : await findCoordinator(data)
+  const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
+    '/v1/auth/page_link'
+  )
+  // a coordinator may be anybody's: its answer does not decide which page a browser opens
+  return { url: new URL(/#.*/.exec(url)?.[0] ?? '', client.pageUrl).href, expiresAt }
+}
+
+const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {
+  darwin: ['open'],
+  win32: ['cmd', '/c', 'start', '""']
+}
+
+/** Other users see the arguments of a process, so the browser gets a file that only this user can read. */
+export async function openInBrowser(url: string): Promise<boolean> {
+  const folder = cacheFolder()
+  await mkdir(folder, { recursive: true, mode: 0o700 })
+  const file = join(folder, 'open.html')
+  await replaceFile(
+    file,
+    `<!doctype html><title>Nightshift</title><script>location.replace(${JSON.stringify(url)})</script>`
+  )
+  const [command = 'xdg-open', ...args] = OPENERS[process.platform] ?? ['xdg-open']
+  const child = spawn(command, [...args, pathToFileURL(file).href], { stdio: 'ignore', detached: true })
+  const isStarted = await once(child, 'spawn').then(
+    () => true,
+    () => false
+  )
+  child.unref()
+  return isStarted
+}

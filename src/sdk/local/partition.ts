@@ -1,0 +1,111 @@
+import { stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { validateParams } from '../../data/blocks/params.ts'
+import { chunkFiles } from '../../data/blocks/task-files.ts'
+import { checkProgram, engineLimits, runEngineProgram } from '../../coordinator/io/run-engine.ts'
+import { builtinEngines } from '../../data/engines/engines.ts'
+import { type Warn, Warnings } from '../../data/engines/warnings.ts'
+import { openEmbeddedExecutor } from '../../runtime/executors.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
+import type { ProgramEngine, SourceFile } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { openSource } from '../../data/sources/input-files.ts'
+import { parseParams } from '../jobs/params.ts'
+import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
+import { saveBelow } from '../results/result-folder.ts'
+import type { Frontend } from '../frontend.ts'
+
+/** Takes a chunk, the name it has in `--out`, and its bytes. */
+type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
+
+/** seconds; a job gives its partitioner as long as a task */
+const TIMEOUT_S = 3600
+
+interface PartitionOptions {
+  readonly input?: string
+  /** directory for the chunks; without it they are discarded */
+  readonly out?: string
+  readonly param?: readonly string[]
+  /** seconds */
+  readonly timeout?: number
+  readonly allowProcessIsolation?: boolean
+}
+
+/** Runs a built-in partitioner on this machine, as a coordinator would. */
+export async function partitionLocally(
+  frontend: Frontend,
+  name: string,
+  options: PartitionOptions,
+  signal: AbortSignal
+) {
+  const { input, out } = options
+  const source = input === undefined ? undefined : await openSource(input, { signal })
+  try {
+    const files = source?.files ?? []
+    const engine = builtinEngines.partitioner(name, files)
+    if (engine === undefined)
+      throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, and here is none`, {
+        remedy: 'see it at work: nightshift example run cutting'
+      })
+    const params = await validateParams(engine, parseParams(options.param ?? []))
+    const made: { path: string; size: number }[] = []
+    const keep: Keep = async (path, data) => {
+      let size = 0
+      const measured = async function* (): AsyncIterable<Uint8Array> {
+        for await (const part of data) {
+          size += part.length
+          yield part
+        }
+      }
+      await saveBelow({ path, data: measured() }, out)
+      made.push({ path, size })
+    }
+    const warnings = new Warnings(text => frontend.say(`warning: ${text}`))
+    const context = { signal, warn: warnings.warn }
+    if ('program' in engine) await cutByProgram(frontend, engine, params, files, options, context, keep)
+    else for await (const data of engine.partition(files, params, context)) await keep(`data_${made.length}.bin`, data)
+    return { chunks: chunkFiles(made), warnings: warnings.texts }
+  } finally {
+    await source?.close()
+  }
+}
+
+async function cutByProgram(
+  frontend: Frontend,
+  engine: ProgramEngine,
+  params: Readonly<Record<string, unknown>>,
+  files: readonly SourceFile[],
+  { input = '', timeout = TIMEOUT_S, allowProcessIsolation }: PartitionOptions,
+  context: { readonly signal: AbortSignal; readonly warn: Warn },
+  keep: Keep
+): Promise<void> {
+  await confirmUnsandboxed(frontend, engine.name, allowProcessIsolation === true)
+  const isFolder = (await stat(input).catch(() => undefined))?.isDirectory() === true
+  const executor = await openEmbeddedExecutor('host', { isolation: await detectIsolation(), slots: 1, ready: 0 })
+  const io = { executors: new Map([['host', executor]]) }
+  try {
+    await checkProgram(io, engine)
+    await runEngineProgram(io, {
+      id: 'test',
+      engine,
+      env: { kind: 'partitioner', params, jobId: 'j-test', taskId: 't-test' },
+      input: {
+        directory: 'SOURCE_DIR',
+        files: files.map(({ path, size }) => ({
+          path,
+          size,
+          content: { hostPath: isFolder ? join(input, path) : input, isNamed: true }
+        }))
+      },
+      limits: engineLimits(timeout),
+      ...context,
+      collect: async ({ path, data }) => {
+        // beside the chunks there are notes for the assembler
+        if (path.endsWith('.bin')) await keep(path, data)
+        else for await (const _ of data) continue
+      }
+    })
+  } finally {
+    await executor.close()
+  }
+}

@@ -1,0 +1,66 @@
+import type { ApiClient } from '../client/api-client.ts'
+import { type BlockFolder, readExampleChunk } from '../../data/blocks/block-folder.ts'
+import { isScaffoldExample } from '../../data/blocks/scaffold.ts'
+import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
+import { importedImages } from '../imported-images.ts'
+import { notDeterministic, runRepeatedly } from './determinism.ts'
+import { openBlockSandbox } from './block-sandbox.ts'
+import type { Frontend } from '../frontend.ts'
+import { exampleInput } from './test-input.ts'
+
+const SELF_TEST_RUNS = 3
+
+const SELF_TEST_TIMEOUT_S = 60
+
+/**
+ * Runs an app's example several times before the app is pushed, and holds it to the determinism it declares. An app
+ * without example, or one that this machine cannot run, passes with a note. So does one that fails on the generated
+ * example.
+ * @param client the coordinator that gets the app, for its imported images
+ * @throws NS_E_NOT_DETERMINISTIC, or NS_E_APP_FAILED when the example fails
+ */
+export async function testExample(frontend: Frontend, folder: BlockFolder, client?: ApiClient): Promise<void> {
+  const { manifest } = folder.block
+  const name = `${manifest.name}@${manifest.version}`
+  const example = await readExampleChunk(folder.dir)
+  if (example === undefined) {
+    frontend.say(
+      `${name} has no example (example/data.bin), so it is not tested whether its results are ` +
+        `${manifest.determinism}; "nightshift app test DIR --input FILE --repeat 3" does that`
+    )
+    return
+  }
+  const memoryMiB = appMemoryMiB(folder.block)
+  const notTested = (why: string): void =>
+    frontend.say(`${name} was not tested on its example, which this machine cannot run: ${why}`)
+  const sandbox = await openBlockSandbox(frontend, folder, {
+    allowWasm: false,
+    timeoutS: SELF_TEST_TIMEOUT_S,
+    memoryMiB,
+    allowProcessIsolation: false,
+    images: client && importedImages(client)
+  }).catch((error: unknown) => {
+    notTested(errorMessage(error))
+    return undefined
+  })
+  if (sandbox === undefined) return
+  try {
+    const given = { params: example.params, input: exampleInput(example) }
+    const { failure, problems } = await runRepeatedly(frontend, sandbox, manifest, given, SELF_TEST_RUNS)
+    if (failure !== undefined && failure.failureClass !== 'app') notTested(failure.message)
+    else if (failure !== undefined)
+      throw new NightshiftError('NS_E_APP_FAILED', `the example of ${name} fails: ${failure.message}`, {
+        remedy: `nightshift app test ${folder.dir} shows what it prints; --no-self-test pushes it all the same`
+      })
+    else if (problems.length > 0) throw notDeterministic(manifest, problems, SELF_TEST_RUNS)
+  } catch (error) {
+    const { code, message } = asNightshiftError(error)
+    if (!['NS_E_APP_FAILED', 'NS_E_PARAMS_INVALID'].includes(code) || !(await isScaffoldExample(example))) throw error
+    frontend.say(`warning: ${message}`)
+    frontend.say('  pushing it untested, because that is still the example from "app new"')
+    frontend.say('  to test it, put your own chunk in example/data.bin and its parameters in example/params.json')
+  } finally {
+    await sandbox.close()
+  }
+}

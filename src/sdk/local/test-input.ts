@@ -1,0 +1,111 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { findCoordinator } from '../client/connect.ts'
+import { type BlockFolder, type ExampleChunk, readExampleChunk, sandboxFile } from '../../data/blocks/block-folder.ts'
+import type { BlockKind, SourceFile } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { InputFile } from '../../model/task.ts'
+import { openSource } from '../../data/sources/input-files.ts'
+import { downloadInput } from '../results/job-files.ts'
+import { formatBytes } from '../../util/format.ts'
+import type { SandboxRun } from './block-sandbox.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import type { Frontend } from '../frontend.ts'
+
+export interface TestSource {
+  readonly input?: string
+  /** `<job id>/<number>`: a chunk of a job of the coordinator at `data` */
+  readonly chunk?: string
+  readonly data?: string
+}
+
+/** What a block is tried on: a chunk of a job, the files of `--input`, or its example. */
+export interface TestInput extends Pick<SandboxRun, 'params' | 'input' | 'chunk'> {
+  readonly allowWasm?: boolean
+  readonly timeoutMs?: number
+  readonly close: () => Promise<void>
+}
+
+export async function openTestInput(
+  frontend: Frontend,
+  folder: BlockFolder,
+  options: TestSource,
+  signal: AbortSignal
+): Promise<TestInput> {
+  const { type } = folder.block.manifest
+  if (options.chunk !== undefined) return await openJobChunk(frontend, type, options.chunk, options)
+  if (options.input !== undefined) {
+    const source = await openSource(options.input, { signal })
+    const close = async (): Promise<void> => await source.close()
+    return { params: {}, input: await inputFiles(type, source.files), close }
+  }
+  const example = type === 'app' ? await readExampleChunk(folder.dir) : undefined
+  const close = (): Promise<void> => Promise.resolve()
+  if (example === undefined) return { params: {}, input: await inputFiles(type, []), close }
+  frontend.say(`runs on its example, ${example.path}`)
+  return { params: example.params, input: exampleInput(example), close }
+}
+
+/** Fetches a chunk of a job with all that its app was given beside it. */
+async function openJobChunk(
+  frontend: Frontend,
+  kind: BlockKind,
+  name: string,
+  { data, input }: TestSource
+): Promise<TestInput> {
+  const [, id, index] = /^([^/]+)\/(\d+)$/.exec(name) ?? []
+  if (kind !== 'app' || id === undefined || input !== undefined)
+    throw new NightshiftError(
+      'NS_E_USAGE',
+      kind !== 'app'
+        ? '--chunk is for apps: an engine is given the whole job'
+        : input !== undefined
+          ? '--chunk and --input both name the data'
+          : `"${name}" is not a chunk`,
+      { remedy: 'name a job and one of its chunks, as in --chunk j-abcd/3' }
+    )
+  const client = await findCoordinator(data)
+  const chunk = await client.jobs.chunk(id ?? '', Number(index))
+  const { environment, allowWasm, timeoutMs } = chunk
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-chunk-'))
+  const close = async (): Promise<void> => await rm(dir, { recursive: true, force: true })
+  try {
+    const hostPath = await downloadInput(frontend, client, chunk, dir)
+    frontend.say(
+      `runs on chunk ${chunk.chunk} of job ${chunk.jobId}, ${formatBytes(chunk.input.size)}, as a worker would`
+    )
+    return {
+      params: environment.params ?? {},
+      chunk: environment,
+      input: [{ path: 'data.bin', size: chunk.input.size, content: { hostPath } }],
+      allowWasm,
+      timeoutMs,
+      close
+    }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}
+
+/** An app gets one chunk, data.bin; an engine gets the files as they are. No input is one empty file, as in a job. */
+async function inputFiles(kind: BlockKind, files: readonly SourceFile[]): Promise<readonly InputFile[]> {
+  if (kind === 'app' && files.length > 1)
+    throw new NightshiftError('NS_E_USAGE', `an app is given one chunk, not ${files.length} files`, {
+      remedy: 'name one file with --input'
+    })
+  if (kind !== 'assembler' && files.length === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
+  return await Promise.all(
+    files.map(async file => {
+      const parts: Uint8Array[] = []
+      for await (const part of file.open()) parts.push(part)
+      const content = Buffer.concat(parts)
+      return { path: kind === 'app' ? 'data.bin' : file.path, size: content.length, content }
+    })
+  )
+}
+
+export function exampleInput({ path, size }: ExampleChunk): readonly InputFile[] {
+  return [sandboxFile({ path: 'data.bin', size }, () => fileBytes(path, { end: size }))]
+}

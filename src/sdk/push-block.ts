@@ -1,0 +1,69 @@
+import { join } from 'node:path'
+import type { Nightshift } from './client/nightshift.ts'
+import { type BlockFolder, readBlock } from '../data/blocks/block-folder.ts'
+import { blockToSend } from './approval/sharing.ts'
+import { pushBlock } from './client/uploads.ts'
+import { requireApproval } from './approval/approve.ts'
+import { blockCapabilities, blockReplacement, showsName, templateCapabilities } from './approval/capabilities.ts'
+import { approveForCluster } from './approval/unsandboxed.ts'
+import type { Frontend } from './frontend.ts'
+
+export interface PushOptions {
+  readonly force?: boolean
+  readonly hidden?: boolean
+  readonly selfTest?: boolean
+}
+
+/** Approves, self-tests and registers a block, together with the engines that its template refers to. */
+export async function pushFolder(
+  frontend: Frontend,
+  client: Nightshift,
+  read: BlockFolder,
+  typedPath: string,
+  options: PushOptions
+) {
+  const isApp = read.block.manifest.type === 'app'
+  await approveForCluster(frontend, [read], client)
+  const folder = await blockToSend(frontend, client, read, options)
+  if (isApp && options.selfTest !== false)
+    await (await import('./local/self-test.ts')).testExample(frontend, folder, client)
+  else if (isApp)
+    frontend.say('pushed without a test: jobs will show whether its results are as deterministic as it says')
+  const mode = options.force === true ? 'replace' : true
+  const pushed = await withPushedEngines(frontend, client, folder, mode, options)
+  // its user has seen the name of the folder, but perhaps not the one in the manifest
+  if (!showsName(typedPath, folder.block.manifest.name))
+    await requireApproval(frontend, pushed.dir, async () => await blockReplacement(client, pushed))
+  return { ...(await pushBlock(client, pushed, mode)), templateId: folder.template?.id }
+}
+
+/** Engines in folders beside the template are pushed too, and the template then names their tags. */
+async function withPushedEngines(
+  frontend: Frontend,
+  client: Nightshift,
+  folder: BlockFolder,
+  mode: true | 'replace',
+  options: PushOptions
+): Promise<BlockFolder> {
+  if (folder.template === undefined) return folder
+  const template = { ...folder.template }
+  await requireApproval(
+    frontend,
+    join(folder.dir, 'template.json'),
+    templateCapabilities(join(folder.dir, 'template.json'), { ...template, app: undefined })
+  )
+  for (const kind of ['partitioner', 'assembler'] as const)
+    if (template[kind].startsWith('./')) {
+      const engine = await blockToSend(
+        frontend,
+        client,
+        await readBlock(join(folder.dir, template[kind]), kind),
+        options
+      )
+      await requireApproval(frontend, engine.dir, blockCapabilities(engine.block))
+      await approveForCluster(frontend, [engine], client)
+      await requireApproval(frontend, engine.dir, async () => await blockReplacement(client, engine))
+      template[kind] = (await pushBlock(client, engine, mode)).tag
+    }
+  return { ...folder, template }
+}

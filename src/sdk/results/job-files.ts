@@ -1,0 +1,106 @@
+import { hash } from 'node:crypto'
+import { lstat, realpath } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import type { Nightshift } from '../client/nightshift.ts'
+import type { ChunkView } from '../../coordinator/access/chunks.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { autoLoadedIn } from '../auto-loaded.ts'
+import { ledByLink } from '../../fs/folder-files.ts'
+import { fileSha256 } from '../../fs/file-hash.ts'
+import { openNew, replaceFile, saveNamed } from '../../fs/replace-file.ts'
+import { sealStart } from '../../verification/rules/sealed-file.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { downloadFiles, folderBelow, setAside } from './result-folder.ts'
+import type { Frontend } from '../frontend.ts'
+
+/** Writes what the app was given, named as in the `example` folder of an app: data.bin and params.json. */
+export async function saveInput(
+  frontend: Frontend,
+  client: Nightshift,
+  chunk: ChunkView,
+  out = chunkFolder(chunk),
+  signal?: AbortSignal
+): Promise<{ readonly out: string; readonly data: string; readonly params: string }> {
+  const data = await downloadInput(frontend, client, chunk, out, signal)
+  const params = join(out, 'params.json')
+  const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
+  await setOtherAside(frontend, params, hash('sha256', text))
+  await replaceFile(params, text, { mode: 0o666 })
+  return { out, data, params }
+}
+
+/** Fetches the data of a chunk to `data.bin` in this folder. */
+export async function downloadInput(
+  frontend: Frontend,
+  client: Nightshift,
+  { jobId, chunk, input }: ChunkView,
+  dir: string,
+  signal?: AbortSignal
+): Promise<string> {
+  if (!input.isHere)
+    throw new NightshiftError(
+      'NS_E_BLOB_MISSING',
+      `the data of chunk ${chunk} is gone: a job that is complete or aborted gives back the room of its chunks`,
+      { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
+    )
+  await setOtherAside(frontend, join(await folderBelow(dir, '.'), 'data.bin'), input.sha256)
+  await downloadFiles(
+    frontend,
+    client,
+    [{ path: 'data.bin', size: input.size, sha256: input.sha256 }],
+    dir,
+    'the chunk',
+    signal
+  )
+  return join(dir, 'data.bin')
+}
+
+/** A file of this name with other content may be the user's. */
+async function setOtherAside(frontend: Frontend, file: string, sha256: string): Promise<void> {
+  const info = await lstat(file).catch(() => undefined)
+  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(frontend, file)
+}
+
+/** The user did not type this name: as a symlink it must not lead to a directory like `.bashrc.d`. */
+export async function subdirectory(out: string, name: string): Promise<string> {
+  const folder = await folderBelow(out, name)
+  const isAutoLoaded = await autoLoadedIn(out)
+  if ((await lstat(folder)).isSymbolicLink() && (await isAutoLoaded(join(name, 'file'))))
+    throw ledByLink(folder, await realpath(folder))
+  return folder
+}
+
+export function chunkFolder({ jobId, chunk }: ChunkView): string {
+  return join(`job-${jobId}`, `chunk-${chunk}`)
+}
+
+export async function saveReceipt(
+  frontend: Frontend,
+  client: Nightshift,
+  id: string,
+  file: string,
+  signal?: AbortSignal,
+  mostMode?: number
+): Promise<void> {
+  const path = `/v1/computing/jobs/${id}/receipt`
+  if (await isOtherFile(file)) await setAside(frontend, file)
+  await saveNamed(file, async () => await client.stream(path, signal), mostMode)
+}
+
+/** Whether something is there that is no receipt of a job, and no link, which is replaced at no loss. */
+async function isOtherFile(file: string): Promise<boolean> {
+  const info = await lstat(file).catch(() => undefined)
+  if (info === undefined || info.isSymbolicLink()) return false
+  const start = sealStart('job')
+  return !info.isFile() || (await text(fileBytes(file, { end: start.length - 1 })).catch(() => '')) !== start
+}
+
+export async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
+  await folderBelow(dirname(target), '.')
+  const file = (await openNew(target)).createWriteStream()
+  await pipeline(async function* () {
+    for await (const line of client.textLines(path)) yield `${line}\n`
+  }, file)
+}
