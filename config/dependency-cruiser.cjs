@@ -49,12 +49,7 @@ module.exports = {
       from: { path: '^src/dashboard/' },
       to: { path: '^src/', pathNot: '^src/(dashboard|model)/', dependencyTypesNot: ['type-only'] }
     },
-    {
-      name: 'no-cycles',
-      severity: 'error',
-      from: {},
-      to: { circular: true, viaOnly: { dependencyTypesNot: ['type-only'] } }
-    },
+    { name: 'no-cycles', severity: 'error', from: {}, to: { circular: true } },
     {
       name: 'no-orphans',
       severity: 'error',
