@@ -67,7 +67,25 @@ const ownModules = {
   })
 }
 
+/** A path through node_modules bypasses the package's `exports`. */
+function checkDeepImport(context, { source }) {
+  if (String(source?.value).includes('node_modules/'))
+    context.report({ node: source, message: 'only src/network/libp2p/ may import unexported files: see its README' })
+}
+
+const IMPORT_NODES = ['ImportDeclaration', 'ImportExpression', 'ExportAllDeclaration', 'ExportNamedDeclaration']
+
+const noDeepImports = {
+  create: context => Object.fromEntries(IMPORT_NODES.map(type => [type, node => checkDeepImport(context, node)]))
+}
+
 export default {
   meta: { name: 'nightshift' },
-  rules: { 'comment-width': commentWidth, 'line-width': lineWidth, 'no-clock': noClock, 'own-modules': ownModules }
+  rules: {
+    'comment-width': commentWidth,
+    'line-width': lineWidth,
+    'no-clock': noClock,
+    'no-deep-imports': noDeepImports,
+    'own-modules': ownModules
+  }
 }
