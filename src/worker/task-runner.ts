@@ -16,7 +16,6 @@ import {
   LEAST_MEMORY_MIB,
   type TaskIo,
   taskId,
-  type TaskSpec,
   type Usage,
   type Variables
 } from '../model/task.ts'

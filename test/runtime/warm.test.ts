@@ -1,10 +1,12 @@
+import { EventEmitter } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { MarkerScanner } from '../../src/runtime/warm/protocol.ts'
 import { WarmPool } from '../../src/runtime/warm/warm-pool.ts'
-import type { Executor, Task } from '../../src/model/task.ts'
+import type { Executor, RunGate, Task } from '../../src/model/task.ts'
 import { hostTask, inMemory, run, scratch } from './support/tasks.ts'
 
 const HELPER = readFileSync(new URL('../../src/data/blocks/nightshift_warm.py', import.meta.url))
@@ -32,6 +34,7 @@ interface ChunkOptions {
   readonly isWarm?: boolean
   readonly limits?: Partial<Task['limits']>
   readonly signal?: AbortSignal
+  readonly gate?: RunGate
   readonly onLog?: () => void
 }
 
@@ -40,11 +43,10 @@ async function openPool(options: Partial<ConstructorParameters<typeof WarmPool>[
   const host = await createHostExecutor({ isolation: 'namespaces', slots, scratchDir })
   const pool = new WarmPool({ slots, memoryMiB: () => Infinity, idleMs: Infinity, ...options })
   onTestFinished(async () => await pool.close().then(async () => await host.close()))
-  const pooled = { run: async (task, io) => await pool.run(host, task, io) } as Executor
   let number = 0
   const chunk = async (
     code = '',
-    { setup = '', job = 'a', isWarm = true, limits, signal, onLog }: ChunkOptions = {}
+    { setup = '', job = 'a', isWarm = true, limits, signal, gate, onLog }: ChunkOptions = {}
   ) => {
     const task = hostTask('', {
       entrypoint: 'main',
@@ -55,6 +57,7 @@ async function openPool(options: Partial<ConstructorParameters<typeof WarmPool>[
       isWarm,
       limits
     })
+    const pooled = { run: async (task, io) => await pool.run(host, task, { ...io, ...(gate && { gate }) }) } as Executor
     const { outcome, files } = await run(pooled, task, signal, onLog)
     return { ...outcome, files: Object.fromEntries([...files].map(([path, bytes]) => [path, String(bytes)])) }
   }
@@ -97,6 +100,48 @@ describe('a warm process', () => {
     expect(await chunk('print(flush=True); time.sleep(99)', cancel)).toMatchObject({ code: 'CANCELLED' })
     expect(await chunk('', { setup: 'time.sleep(99)', limits: { wallMs: 100 } })).toMatchObject({ code: 'TIMEOUT' })
     expect(leftovers()).toEqual([])
+  })
+
+  it('passes input and results of any size and number', async () => {
+    const { chunk } = await openPool()
+    for (const [i, { size, length }] of [
+      { size: 0, length: 2 },
+      { size: 70_000, length: 1 },
+      { size: 1, length: 20 },
+      { size: 9, length: 1 }
+    ].entries()) {
+      const text = 'x'.repeat(size)
+      const { files, usage } = await chunk(`for i in range(${length}): write(str(i), "${text}")`)
+      expect(files).toEqual({
+        count: String(i + 1),
+        ...Object.fromEntries(Array.from({ length }, (_, name) => [name, text]))
+      })
+      expect(usage.outputBytes).toBe(1 + size * length)
+    }
+  })
+
+  it('suspends a chunk during a pause, and resumes it in the same process', async () => {
+    const { chunk } = await openPool()
+    const events = new EventEmitter()
+    const gate = {
+      isOpen: true,
+      onChange: (listener: () => void) => {
+        events.on('change', listener)
+        return () => void events.off('change', listener)
+      }
+    }
+    const setOpen = (isOpen: boolean): void => {
+      gate.isOpen = isOpen
+      events.emit('change')
+    }
+    await chunk()
+    const untilGap =
+      'last = time.time(); print(flush=True)\nwhile (now := time.time()) - last < 1: last = now; time.sleep(.01)'
+    const paused = chunk(untilGap, { gate, onLog: () => setOpen(false) })
+    await vi.waitUntil(() => !gate.isOpen, 30_000)
+    await delay(3000)
+    setOpen(true)
+    expect([(await paused).files, (await chunk()).files]).toEqual([{ count: '2' }, { count: '3' }])
   })
 
   it('delivers the whole of a result file that was left open', async () => {

@@ -209,6 +209,7 @@ export class DirectContainers {
             onCpu: io.onCpu,
             niceness: niceness(),
             onStart: io.onStart,
+            isWarm: task.attach !== undefined,
             gate: io.gate,
             spentMs
           }

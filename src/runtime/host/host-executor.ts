@@ -222,6 +222,7 @@ class MachineExecutor implements Executor {
       cores: () => Math.min(Math.max(host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
       niceness: niceness?.() ?? 0,
       onStart: io.onStart,
+      isWarm: task.attach !== undefined,
       gate: io.gate
     })
     return (

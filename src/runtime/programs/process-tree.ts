@@ -1,3 +1,4 @@
+import { readdirSync, readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import pLimit from 'p-limit'
 import { cpuMsOf } from '../hardware/usage.ts'
@@ -15,22 +16,47 @@ const MOST_ROUNDS = 64
 /** A file for each thread of an app at once would leave the node no descriptor for its database. */
 const READ_AT_ONCE = 32
 
+/** Both return undefined for a process that has exited. */
+interface ProcReader {
+  readonly file: (pid: number, name: string) => Promise<string | undefined>
+  readonly threads: (pid: number) => Promise<readonly string[] | undefined>
+}
+
+const ASYNC_READER: ProcReader = {
+  file: processFile,
+  threads: async pid => await readdir(`/proc/${pid}/task`).catch(() => undefined)
+}
+
+/** Much cheaper than the thread pool, but a hostile process could block the event loop. */
+const SYNC_READER: ProcReader = {
+  file: async (pid, name) => await unlessExited(() => readFileSync(`/proc/${pid}/${name}`, 'utf8')),
+  threads: async pid => await unlessExited(() => readdirSync(`/proc/${pid}/task`))
+}
+
+async function unlessExited<T>(read: () => T): Promise<T | undefined> {
+  return await Promise.resolve()
+    .then(read)
+    .catch(() => undefined)
+}
+
 /** A process with all that it started, where no control group holds them together. */
 export class ProcessTree {
   readonly #root: number
+  readonly #proc: ProcReader
   readonly #inTurn = pLimit(READ_AT_ONCE)
   #stopped = new Set<number>()
   /** all that were there when they were stopped */
   #known: ReadonlySet<number> = new Set()
 
-  constructor(root: number) {
+  constructor(root: number, { isTrusted = false } = {}) {
+    this.#proc = isTrusted ? SYNC_READER : ASYNC_READER
     this.#root = root
   }
 
   /** Processor time that the kernel knows of so far, and memory at the moment. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
     const all = hasProcfs()
-      ? await this.#inTurn.map(await this.#list(), measureOne)
+      ? await this.#inTurn.map(await this.#list(), async pid => await measureOne(pid, this.#proc))
       : (await treeFromPs(this.#root)).map(listed => ({ ...listed, threads: 1 }))
     return {
       processes: all.length,
@@ -94,8 +120,8 @@ export class ProcessTree {
       if (found.length > MOST_PROCESSES) break
       // each thread has the processes that it started itself
       const children = await this.#inTurn.map(
-        await threadsOf(pid),
-        async id => await processFile(pid, `task/${id}/children`)
+        (await this.#proc.threads(pid)) ?? [],
+        async id => await this.#proc.file(pid, `task/${id}/children`)
       )
       for (const text of children) found.push(...(text ?? '').split(' ').filter(Boolean).map(Number))
     }
@@ -141,15 +167,11 @@ export class DeletedFiles {
   }
 }
 
-async function threadsOf(pid: number): Promise<readonly string[]> {
-  return await readdir(`/proc/${pid}/task`).catch((): string[] => [])
-}
-
-async function measureOne(pid: number): Promise<{ cpuMs: number; bytes: number; threads: number }> {
-  const threads = await threadsOf(pid)
+async function measureOne(pid: number, proc: ProcReader): Promise<{ cpuMs: number; bytes: number; threads: number }> {
+  const threads = (await proc.threads(pid)) ?? []
   // the first thread may have ended, and would then say that there is no memory
   const thread = threads.at(-1) ?? pid
-  const [stat, memory] = await Promise.all([processFile(pid, 'stat'), processFile(pid, `task/${thread}/statm`)])
+  const [stat, memory] = await Promise.all([proc.file(pid, 'stat'), proc.file(pid, `task/${thread}/statm`)])
   const [, resident = '0', shared = '0'] = memory?.split(' ') ?? []
   const bytes = (Number(resident) - Number(shared)) * PAGE_BYTES
   return { cpuMs: stat === undefined ? 0 : cpuMsOf(stat), bytes, threads: threads.length }

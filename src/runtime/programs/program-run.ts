@@ -3,7 +3,7 @@ import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import { addOrphans, countAsTold } from '../hardware/usage.ts'
-import type { Limits, LogStream, RunGate, TaskIo, UsageProbe, Variables } from '../../model/task.ts'
+import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
@@ -54,6 +54,7 @@ interface ProgramBounds {
   /** told only where it has a control group */
   readonly onCpu?: TaskIo['onCpu']
   readonly onStart?: TaskIo['onStart']
+  readonly isWarm?: boolean
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
 }
@@ -132,7 +133,7 @@ async function runIn(
   feed(insidePipe, inside)
   stepBack(child.pid, niceness)
   const watch = new RunWatch(bounds, program)
-  bounds.onStart?.(async () => await program.sample())
+  bounds.onStart?.(async () => await program.used())
   const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
   // what it left running would keep its output open
   child.once('exit', () => {
@@ -219,8 +220,8 @@ const MOST_RESTING_MS = 100
 /** A control group counts threads as processes. Without one, programs see all cores, and start threads for each. */
 const THREADS_PER_PROCESS = 4
 
-/** Walking /proc at every check costs about 5 % of a CPU, so a running warm process is walked less often. */
-const WARM_MEASURE_MS = 500
+/** Walking /proc and the directories at every check costs about 10 % of a CPU. Warm apps are the owner's own. */
+const WARM_CHECK_MS = 500
 
 /** A program that is measured by its control group, or from outside where it has none. */
 class RunningProgram implements Watched {
@@ -236,8 +237,7 @@ class RunningProgram implements Watched {
   #pausedAtMs: number | undefined
   /** unset at first: less may be lent by now than when its group was made */
   #cores: number | undefined
-  #measureIntervalMs = 0
-  #measuredAt = 0
+  #checkedAt = -Infinity
   #ending: Promise<void> | undefined
   /** mark of the first process in its namespaces */
   first: string | undefined
@@ -248,7 +248,7 @@ class RunningProgram implements Watched {
     this.#group = group
     this.#root = root
     this.folder = bounds.areas[0].path
-    this.#tree = new ProcessTree(root ?? 0)
+    this.#tree = new ProcessTree(root ?? 0, { isTrusted: bounds.isWarm === true })
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
 
@@ -258,15 +258,15 @@ class RunningProgram implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    const { areas, limits, processes } = this.#bounds
+    const { areas, limits, processes, isWarm } = this.#bounds
+    if (isWarm === true && performance.now() - this.#checkedAt < WARM_CHECK_MS) return undefined
+    this.#checkedAt = performance.now()
     for (const area of areas) {
       const full = await area.fullness()
       if (full !== undefined) return areaFull(full, limits)
     }
     if (await this.#deleted.areTooMany(() => Promise.resolve(this.#root ?? 0))) return areaFull('bytes', limits)
     if (this.#group !== undefined) return undefined
-    if (performance.now() - this.#measuredAt < this.#measureIntervalMs) return undefined
-    this.#measuredAt = performance.now()
     const now = await this.#tree.measure()
     if (await this.#isAwake(now)) return cancelledFailure()
     this.#peak = {
@@ -314,12 +314,6 @@ class RunningProgram implements Watched {
    */
   async endInside(): Promise<void> {
     if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))
-  }
-
-  /** Called after each chunk of a warm process. */
-  async sample(): ReturnType<UsageProbe> {
-    this.#measureIntervalMs = WARM_MEASURE_MS
-    return await this.used()
   }
 
   /** What the program has used so far. */

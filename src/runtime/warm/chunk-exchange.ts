@@ -1,15 +1,30 @@
 import { execFile } from 'node:child_process'
-import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
+import {
+  chmodSync,
+  closeSync,
+  constants,
+  openSync,
+  readdirSync,
+  readSync,
+  unlinkSync,
+  writeFileSync,
+  writeSync
+} from 'node:fs'
 import { lstat, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { promisify } from 'node:util'
 import type { InputFile, Limits, SandboxDirs, TaskIo } from '../../model/task.ts'
 import { removeFolder } from '../../fs/remove-tree.ts'
 import { outputFilesFailure, outputInvalidFailure, TaskFailure } from '../failures.ts'
 import { collectResults, EXTRA_ENTRIES } from '../result-area.ts'
 import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
+import { MAX_SYNC_BYTES, takeSmallResults } from './small-results.ts'
 
-/** Passes requests and input into a running sandbox, and takes results out of it. */
+/**
+ * Passes requests and input into a running sandbox, and takes results out of it. Small files use synchronous calls: a
+ * trip through the thread pool costs more than the call, and the app is idle meanwhile.
+ */
 export class ChunkExchange {
   readonly #dirs: SandboxDirs
   readonly #fifo: number
@@ -32,9 +47,18 @@ export class ChunkExchange {
   }
 
   async replaceInput(files: readonly InputFile[]): Promise<void> {
-    for (const { path } of this.#input) await unlink(join(this.#dirs.input, path))
+    for (const { path, size } of this.#input) {
+      if (size <= MAX_SYNC_BYTES) unlinkSync(join(this.#dirs.input, path))
+      else await unlink(join(this.#dirs.input, path))
+    }
     this.#input = files
-    for (const file of files) await this.#dirs.addInput(file)
+    for (const file of files) {
+      if (file.content instanceof Uint8Array && file.size <= MAX_SYNC_BYTES) {
+        const path = join(this.#dirs.input, file.path)
+        writeFileSync(path, file.content, { flag: 'wx' })
+        chmodSync(path, 0o555)
+      } else await this.#dirs.addInput(file)
+    }
   }
 
   /** A request is shorter than PIPE_BUF, so the write is atomic. */
@@ -52,15 +76,23 @@ export class ChunkExchange {
     }
   }
 
-  async hasOutput(): Promise<boolean> {
-    return (await readdir(this.#dirs.output)).length > 0
+  hasOutput(): boolean {
+    return readdirSync(this.#dirs.output).length > 0
   }
 
   /**
    * Empties the output directory into the collector, and returns the number of bytes.
    * @throws TaskFailure for invalid results
    */
-  async collect(limits: Limits, { collect, signal }: TaskIo): Promise<number> {
+  async collect(limits: Limits, io: TaskIo): Promise<number> {
+    const files = takeSmallResults(this.#dirs.output, limits)
+    if (files === undefined) return await this.#collectStaged(limits, io)
+    for (const { path, content } of files)
+      await io.collect({ path, size: content.length, data: Readable.from([content]) })
+    return files.reduce((sum, { content }) => sum + content.length, 0)
+  }
+
+  async #collectStaged(limits: Limits, { collect, signal }: TaskIo): Promise<number> {
     const results = join(this.#staging, 'results')
     await mkdir(results, { recursive: true, mode: 0o700 })
     await this.#moveOutput(results, limits)

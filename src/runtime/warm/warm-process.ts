@@ -176,7 +176,7 @@ export class WarmProcess {
       this.setupMs = clock.ranMs
     }
     // files written outside a chunk would be missing from one result, or end up in the wrong one
-    if (await exchange.hasOutput()) return 'unsupported'
+    if (exchange.hasOutput()) return 'unsupported'
     await exchange.replaceInput(task.input.files)
     this.#token = randomUUID()
     this.#markers = 0
