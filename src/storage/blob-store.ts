@@ -110,8 +110,7 @@ class FolderBlobStore implements FolderStore {
 
   async delete(sha256: string): Promise<void> {
     if (!BLOB_KEY.test(sha256)) return
-    await this.#small.delete(sha256)
-    await this.#large.delete(sha256)
+    if (!(await this.#small.delete(sha256))) await this.#large.delete(sha256)
   }
 
   async *hashes(): AsyncGenerator<string> {

@@ -40,11 +40,13 @@ export class SmallBlobs {
     await this.#puts.add([key, value])
   }
 
-  async delete(key: string): Promise<void> {
+  /** Returns whether the blob was found. */
+  async delete(key: string): Promise<boolean> {
     const value = await this.get(key).catch(() => undefined)
     await this.#database.write(async level => await level.del(key))
     this.#deletedBytes += key.length + (value?.length ?? 0)
     if (this.#deletedBytes >= LEAST_DELETED_BYTES) this.freeRoom()
+    return value !== undefined
   }
 
   /**
