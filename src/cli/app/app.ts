@@ -11,7 +11,7 @@ import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
 import { sayElsewhere } from '../connection.ts'
 import { givenText } from '../../fs/read-text.ts'
-import { namesFolder } from '../../sdk/jobs/prepare-job.ts'
+import { namesFolder } from '../../sdk/jobs/block-name.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,

@@ -1,5 +1,4 @@
 import { basename, join } from 'node:path'
-import { lstat, stat } from 'node:fs/promises'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
@@ -21,6 +20,7 @@ import type { Frontend } from '../frontend.ts'
 import { approveBuild, requireApproval } from '../approval/approve.ts'
 import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
 import { uploadBlock } from '../client/uploads.ts'
+import { namesFolder } from './block-name.ts'
 
 /** A job that was read and checked on this machine; nothing is sent yet. */
 export interface PreparedJob {
@@ -227,18 +227,6 @@ function nameOf({ app, options }: PreparedJob): string {
 
 function pick(from: object, keys: readonly string[]): Record<string, unknown> {
   return Object.fromEntries(Object.entries(from).filter(([key, value]) => keys.includes(key) && value !== undefined))
-}
-
-/**
- * Whether the name of a block means a folder. A bare one may mean a pushed or built-in block too, and in /tmp any user
- * can make a folder of that name: their block would get the input.
- */
-async function namesFolder(frontend: Frontend, name: string): Promise<boolean> {
-  const entry = await lstat(name).catch(() => undefined)
-  if (entry === undefined || (await stat(name).catch(() => undefined))?.isDirectory() !== true) return false
-  if (/^\.|[/\\]/.test(name) || [0, process.getuid?.(), (await stat('.')).uid].includes(entry.uid)) return true
-  frontend.say(`the folder ${name} here belongs to another user and is not used; if you mean it, write ./${name}`)
-  return false
 }
 
 /** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
