@@ -130,6 +130,9 @@ it('reads a manifest in UTF-16, and names the cause of a syntax error', async ()
     return (await readJsonObject(join(dir, 'a.json'), 'NS_E_USAGE'))?.value
   }
   expect(await read(Buffer.from('\uFEFF{"a":"ü"}', 'utf16le'))).toEqual({ a: 'ü' })
+  expect(await read('\uFEFF{"a":"\uFFFD"}')).toEqual({ a: '\uFFFD' })
+  for (const invalid of [Buffer.from('{"a":"ü"}', 'latin1'), Buffer.from('\uFEFF{"a":"\uD800"}', 'utf16le')])
+    await expect(read(invalid)).rejects.toMatchObject({ code: 'NS_E_USAGE', remedy: expect.stringContaining('UTF-8') })
   for (const [cause, text] of Object.entries({ empty: '', comments: '{} // x', 'trailing comma': '{"a":"//",}' }))
     await expect(read(text)).rejects.toMatchObject({ remedy: expect.stringContaining(cause) })
 })

@@ -3,14 +3,13 @@ import { buffer } from 'node:stream/consumers'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
+import { decodeText } from '../../util/decode-text.ts'
 import { isTooDeep, MOST_LEVELS } from '../../util/json-memory.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 
 export type JsonObject = Record<string, unknown>
 
 const JSON_BYTES = 1024 * 1024
-/** Windows PowerShell saves text as UTF-16. */
-const BYTE_ORDER_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' }
 
 /**
  * Reads a JSON object from a file of at most 1 MiB; undefined when the file does not exist. Every other error has
@@ -20,18 +19,18 @@ export async function readJsonObject(
   path: string,
   code: ErrorCode
 ): Promise<{ value: JsonObject; text: string } | undefined> {
-  let text: string
+  let bytes: Buffer
   try {
     const { size } = await stat(path)
     if (size > JSON_BYTES) throw new Error(`it has ${size} bytes, ${JSON_BYTES} are allowed`)
     // a stranger's file may be a link to a device, which has no size and no end
-    const bytes = await buffer(fileBytes(path, { end: JSON_BYTES }))
+    bytes = await buffer(fileBytes(path, { end: JSON_BYTES }))
     if (bytes.length > JSON_BYTES) throw new Error(`it has more than the ${JSON_BYTES} bytes that are allowed`)
-    text = new TextDecoder(BYTE_ORDER_MARKS[bytes.toString('hex', 0, 2)]).decode(bytes)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
+  const text = decodeText(bytes, path, code)
   try {
     const value: unknown = JSON.parse(text)
     if (!isObject(value)) throw new Error('it is not an object')
