@@ -218,3 +218,15 @@ it.each(['%d/%m/%Y', '%m/%d/%y %I:%M %p', '%d%m%Y', '%d %b %Y %T.%f', '%B %-d, %
     }
   }
 )
+
+it.each([
+  ['10', ['9', '9.5'], ['pear', '']],
+  ['1.5', ['-2'], ['9007199254740992', '9007199254740993']],
+  ['pear', ['9', '10', '2026-01-01'], ['plum', '']]
+])('sorts values of other kinds that follow 3,000 rows of %s', async (usual, lower, higher) => {
+  const rows = (values: readonly string[]) => values.map(value => `${value},x\n`).join('')
+  const head = rows([usual]).repeat(3000)
+  const table = `k,v\n${head}${rows([...lower, ...higher].toReversed())}`
+  const { texts } = await runTables('sorted', { 'a.csv': table }, { by: 'k' })
+  expect(texts).toEqual([`k,v\n${rows(lower)}${head}${rows(higher)}`])
+})

@@ -64,6 +64,11 @@ export async function sortedRows(
       add(field.typed ?? session.formattedTime(field) ?? (await exactKey(session, key)))
       continue
     }
+    const uniform = await uniformKey(session, field)
+    if (uniform !== undefined) {
+      add(uniform)
+      continue
+    }
     const [text, rank] = [`nightshift_text_${i}`, `nightshift_rank_${i}`]
     texts.push(`${field.text} as ${text}`)
     ranks.push(
@@ -84,6 +89,18 @@ export async function sortedRows(
   }
   const ranked = `select ${ranks.join(', ')} from (select ${texts.join(', ')} from ${from})`
   return `select ${columns} from (${ranked}) order by ${[...terms, ...ties].join(', ')}`
+}
+
+/** A column of one kind needs one sort term instead of three, so the sort compares and spills less. */
+async function uniformKey(session: TableSession, field: Field): Promise<string | undefined> {
+  // each mention of a JSON field would parse it again
+  if (session.table.format.startsWith('json')) return undefined
+  const { text } = field
+  return await session.speculate(field, [
+    { when: `try_cast(${text} as bigint)::varchar = ${text}`, value: `${text}::bigint` },
+    { when: fitsDouble(session, text), value: `${text}::double` },
+    { when: `${text} >= ':' and not regexp_matches(${text}, ${sqlText(MAYBE_VALUE)})`, value: text }
+  ])
 }
 
 /** Makes the seconds of the years 0 to 9999 positive and equally long. */

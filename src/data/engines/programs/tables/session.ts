@@ -75,6 +75,23 @@ export class TableSession {
     return bailout && `coalesce(${time}, case when ${text} is not null then ${bailout} end)`
   }
 
+  /**
+   * SQL for a field's value by the first case that holds for a whole sample. It bails out at a value of another kind,
+   * and is undefined from then on.
+   */
+  async speculate(
+    { name, text }: Field,
+    cases: readonly { when: string; value: string }[]
+  ): Promise<string | undefined> {
+    const bailout = this.#bailout(`${name}\0speculation`)
+    if (bailout === undefined) return undefined
+    const checks = cases.map(({ when }) => `bool_and((${when}) is true)`).join(', ')
+    const sample = `(from ${this.table.from} limit ${SAMPLE_RECORDS})`
+    const [holds = []] = await this.db.query(`select ${checks} from ${sample} where ${text} is not null`)
+    const found = cases[holds.indexOf(true)]
+    return found && `case when ${found.when} then ${found.value} when ${text} is not null then ${bailout} end`
+  }
+
   #bailout(name: string): string | undefined {
     if (this.#irregular.has(name) || this.#params['timezone'] !== undefined) return undefined
     return `error('${BAILOUT} ${this.#fields.push(name) - 1}')`
