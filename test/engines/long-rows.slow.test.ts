@@ -13,9 +13,20 @@ it.each([
   }
 })
 
-it('refuses a last row above the limit instead of dropping it', async () => {
-  const cutting = runTables('key', { 'a.csv': `n,v\n1,a\n2,${'x'.repeat(40e6)}\n` }, { column: 'n' })
+it.each([
+  [40, 'x'],
+  [40, 'x\n1,y'],
+  [17, 'x\n1,""y""\n']
+])('refuses a last row of %i MB of %j instead of dropping it', async (megabytes, fill) => {
+  const text = fill.repeat((megabytes * 1e6) / fill.length)
+  const cutting = runTables('key', { 'a.csv': `n,v\n1,a\n2,${fill === 'x' ? text : `"${text}"`}\n` }, { column: 'n' })
   await expect(cutting).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+})
+
+it('keeps quoted lines that look like rows across read buffers', async () => {
+  const table = `n,v\n${`1,"${'2,y\n'.repeat(9000)}2,y"\n`.repeat(300)}`
+  const { texts } = await runTables('key', { 'a.csv': table }, { column: 'n' })
+  expect(texts.map(text => text === table)).toEqual([true])
 })
 
 it('takes more memory for many long rows', async () => {

@@ -73,6 +73,12 @@ export function isBlank(bytes: Buffer, delimiter = '', start = 0, end = bytes.le
   return true
 }
 
+export const recordTooLong = (file: string, isTable: boolean): Error =>
+  badInput(
+    `${file} has ${isTable ? 'a record' : 'a line'} of more than ${MAX_RECORD_BYTES} bytes`,
+    `${isTable ? 'look for a quote that is never closed; ' : ''}cut a file without line breaks by "bytes"`
+  )
+
 async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable<RecordBlock> {
   const isTable = syntax.delimiter !== undefined
   let rest: Buffer = Buffer.alloc(0)
@@ -101,11 +107,7 @@ async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable
       if (last > 0) yield { bytes: all.subarray(0, last), ends }
       rest = all.subarray(last)
     }
-    if (rest.length > MAX_RECORD_BYTES)
-      throw badInput(
-        `${file} has ${isTable ? 'a record' : 'a line'} of more than ${MAX_RECORD_BYTES} bytes`,
-        `${isTable ? 'look for a quote that is never closed; ' : ''}cut a file without line breaks by "bytes"`
-      )
+    if (rest.length > MAX_RECORD_BYTES) throw recordTooLong(file, isTable)
   }
   const tail = Buffer.concat([rest, ...fresh])
   if (tail.length === 0) return

@@ -9,7 +9,7 @@ import type { TableOptions } from '../../input/table-options.ts'
 import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { DUCKDB_MEMORY_MB, scratchFile, sqlFiles, sqlText } from './database.ts'
+import { scratchFile, sqlFiles, sqlText } from './database.ts'
 import { maxRowBytes } from './row-length.ts'
 import { type SqlColumn, type Table, textColumns } from './table.ts'
 
@@ -59,7 +59,6 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
   if (usual === undefined) return undefined
   const { delimiter } = usual
   const paths: string[] = []
-  const isSort = options.memoryMB === DUCKDB_MEMORY_MB.sort
   let lineBytes = 0
   for (const { file, positions, isRegular, isInPlace } of heads) {
     if (positions.length < union.names.length && options.isMerge !== true)
@@ -72,7 +71,7 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
       path = await rewritten(rearranged(await open(file), union, positions, delimiter))
     else if (!isInPlace) path = await rewritten(decoded(await open(file)))
     paths.push(path)
-    lineBytes = Math.max(lineBytes, await maxRowBytes({ ...file, path }, delimiter, isSort))
+    lineBytes = Math.max(lineBytes, await maxRowBytes({ ...file, path }, delimiter))
   }
   const columns = textColumns(union.names)
   const rows = readCsv(
@@ -115,7 +114,8 @@ function readCsv(
   return (
     `read_csv(${sqlFiles(paths)}, columns = {${columns.map(({ sql }) => `${sql}: 'VARCHAR'`).join(', ')}}, ` +
     `${dialect}, auto_detect = false, hive_partitioning = false, allow_quoted_nulls = false, compression = 'none', ` +
-    `max_line_size = ${lineBytes}, buffer_size = ${2 * lineBytes})`
+    // the parallel reader guesses where rows start, also with one thread
+    `parallel = false, max_line_size = ${lineBytes}, buffer_size = ${2 * lineBytes})`
   )
 }
 
