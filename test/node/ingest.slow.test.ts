@@ -2,17 +2,22 @@ import { createHash } from 'node:crypto'
 import { mkdtemp, open, readFile, rm, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { crc32, gzipSync } from 'node:zlib'
-import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { serveCoordinator, type ServedCoordinator } from '../../src/server/api/coordinator.ts'
 import { checkReceiptFile } from '../../src/sdk/receipts/check.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
+import * as scanning from '../../src/coordinator/io/scan-input.ts'
 import { resultHash } from '../../src/model/files.ts'
 import { BorrowedContent } from '../../src/node/borrowed-content.ts'
 import { startWorker, type WorkerNode } from '../../src/node/worker-node.ts'
 import { peerVerifier } from '../../src/protocol/signing.ts'
 import { createLogger } from '../../src/util/logger.ts'
+import { lightPartitioner, sourceOf } from '../engines/support.ts'
+import { nightshift } from '../support/command.ts'
+import { FULL } from '../support/full.ts'
 import { Api, ended } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
@@ -72,13 +77,18 @@ afterAll(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-async function submit(content: Buffer, trust: 'private' | 'local' = 'private'): Promise<string> {
+async function submit(
+  content: Buffer,
+  trust: 'private' | 'local' = 'private',
+  partitioner = 'rows',
+  cut: Record<string, unknown> = { count: ROWS_PER_CHUNK }
+): Promise<string> {
   await rm(input, { force: true })
   await writeFile(input, content)
   await utimes(input, MTIME, MTIME)
   const client = await findCoordinator(join(dir, 'coordinator'))
-  const params = { partitioner: { count: ROWS_PER_CHUNK } }
-  return (await client.run({ app, partitioner: 'rows', assembler: 'concat', params, input, config: { trust } })).id
+  const params = { partitioner: cut }
+  return (await client.run({ app, partitioner, assembler: 'concat', params, input, config: { trust } })).id
 }
 
 /** Runs a job until two of its four chunks are done, while the read of the third waits for `resume`. */
@@ -107,14 +117,18 @@ async function receiptHashes(id: string): Promise<{ readonly source: string; rea
   return { source: JSON.parse(recipe).source.sha256, chunks }
 }
 
-async function expectCompleted(id: string, content = TABLE): Promise<void> {
+async function expectCompleted(
+  id: string,
+  content: Buffer = TABLE,
+  chunks: readonly (string | Buffer)[] = CHUNKS
+): Promise<void> {
   expect(await api.waitFor(id, ended, WAIT_MS)).toMatchObject({ state: 'COMPLETED' })
   const [output] = await api.outputs(id)
   expect(await api.call('GET', `/v1/computing/content/${output?.sha256}`)).toBe(
-    CHUNKS.map(chunk => `4 ${crc32(chunk)}\n`).join('')
+    chunks.map(chunk => `${chunks.length} ${crc32(chunk)}\n`).join('')
   )
   const files = [{ path: 'table.csv', size: content.length, sha256: sha256(content) }]
-  expect(await receiptHashes(id)).toEqual({ source: resultHash({ exitCode: 0, files }), chunks: CHUNKS.map(sha256) })
+  expect(await receiptHashes(id)).toEqual({ source: resultHash({ exitCode: 0, files }), chunks: chunks.map(sha256) })
 }
 
 async function overwrite(position: number, text: string, mtime = MTIME): Promise<void> {
@@ -157,6 +171,43 @@ it('hashes and streams an input that a scan cannot cut', async () => {
   const compressed = gzipSync(TABLE, { level: 0 })
   await expectCompleted(await submit(compressed), compressed)
 })
+
+const PLAIN = HEADER + BODIES.join('').replaceAll('two', 'twö')
+const FORMS = {
+  'BOM and CRLF': () => Buffer.from(`\uFEFF${PLAIN.replaceAll('\n', '\r\n').trimEnd()}`),
+  'UTF-16': () => Buffer.from(`\uFEFF${PLAIN}`, 'utf16le'),
+  'a title and CR': () => Buffer.from(`\uFEFFSales report\n\n${PLAIN}\n\n`.replaceAll('\n', '\r')),
+  'a separator hint': () => Buffer.from(`\uFEFFsep=,\r\n${PLAIN}`)
+}
+const CUTS = { rows: { size: 10e6 }, lines: { count: 20_001, header: true }, bytes: { size: 10e6 + 1 } }
+const CASES = Object.entries(FORMS).flatMap(([form, make]) =>
+  Object.entries(CUTS).map(([name, cut]) => ({ form, make, name, cut }))
+)
+
+it.each(FULL ? CASES : CASES.slice(0, 4))(
+  'plans and cuts a large file with $form by $name as the streamed partitioner does',
+  async ({ form, make, name, cut }) => {
+    const content = make()
+    const params = { ...cut, ...(name === 'rows' && { format: 'csv' }) }
+    const source = sourceOf({ 'table.csv': content }, 2 ** 16)
+    const chunks: Buffer[] = []
+    for await (const chunk of lightPartitioner(name).partition(source, params, new AbortController()))
+      chunks.push(await buffer(chunk))
+    const scan = vi.spyOn(scanning, 'scanInput')
+    onTestFinished(() => scan.mockRestore())
+    await expectCompleted(await submit(content, 'private', name, params), content, chunks)
+    const plan = await nightshift(
+      ...['job', 'plan', '--data', join(dir, 'coordinator'), '--output', 'json', '--app', app, '--input', input],
+      ...['--partitioner', name, '--trust', 'private'],
+      ...Object.entries(params).flatMap(([key, value]) => ['--param', `partitioner.${key}=${value}`])
+    )
+    const inputBytes = Math.ceil(Buffer.concat(chunks).length / chunks.length)
+    expect(plan).toMatchObject({ code: 0 })
+    expect(JSON.parse(plan.stdout).chunks).toMatchObject({ count: chunks.length, inputBytes, exact: true })
+    const isScanned = form !== 'UTF-16' || name === 'bytes'
+    expect(scan.mock.settledResults.map(({ value }) => value !== undefined)).toEqual([isScanned, isScanned])
+  }
+)
 
 it('resumes after a restart half-way, with the input file deleted', async () => {
   const id = await runHalf('local')
