@@ -184,7 +184,7 @@ const CASES = Object.entries(FORMS).flatMap(([form, make]) =>
   Object.entries(CUTS).map(([name, cut]) => ({ form, make, name, cut }))
 )
 
-it.each(FULL ? CASES : CASES.slice(0, 4))(
+it.each(FULL ? CASES : CASES.slice(1, 3))(
   'plans and cuts a large file with $form by $name as the streamed partitioner does',
   async ({ form, make, name, cut }) => {
     const content = make()
