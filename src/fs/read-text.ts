@@ -1,12 +1,15 @@
+import { buffer } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { decodeText } from '../util/decode-text.ts'
 import { linesIn } from './text-lines.ts'
-import { fileBytes, fileText } from './read-file.ts'
+import { fileBytes } from './read-file.ts'
 
 /** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
 export async function givenText(file: string): Promise<string> {
-  return await fileText(file).catch((error: unknown) => {
+  const bytes = await buffer(fileBytes(file)).catch((error: unknown) => {
     throw error instanceof NightshiftError ? error : unreadable(file, error)
   })
+  return decodeText(bytes, file, 'NS_E_INPUT_UNREADABLE')
 }
 
 /**

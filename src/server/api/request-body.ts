@@ -3,6 +3,7 @@ import { Socket } from 'node:net'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
+import { decodeText } from '../../util/decode-text.ts'
 import { MOST_LEVELS, MOST_NAME_LENGTH } from '../../util/json-memory.ts'
 import { readInTurns } from './read-turns.ts'
 
@@ -92,7 +93,7 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
     if (Number(headers['content-length'] ?? 0) > most) refuse()
     else payload.on('data', take)
   })
-  return body.takeAll().toString('utf8')
+  return decodeText(body.takeAll(), 'the request body', 'NS_E_USAGE')
 }
 
 const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x5c, 0x7b, 0x7d]
