@@ -2,6 +2,7 @@ import { hash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import type { RegisteredBlock } from '../../coordinator/io/block-registry.ts'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { tryRealpath } from '../../fs/entries.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
@@ -11,7 +12,6 @@ import { withoutMoney } from '../../model/bytechip.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import type { ApiClient } from '../client/api-client.ts'
-import type { Nightshift } from '../client/nightshift.ts'
 import { goesToOthers } from '../client/sent-files.ts'
 import { FULL_ACCESS } from './store.ts'
 
@@ -118,9 +118,10 @@ export async function sharingCapabilities(
 }
 
 /** Pushing a block under a name that the user's jobs and templates may already use. */
-export async function blockReplacement(client: Nightshift, folder: BlockFolder): Promise<readonly Capability[]> {
+export async function blockReplacement(client: ApiClient, folder: BlockFolder): Promise<readonly Capability[]> {
   const { block, template } = folder
-  const earlier = await client.blocks.get(block.manifest.name).catch((error: unknown) => {
+  const route = `/v1/dev/blocks/${encodeURIComponent(block.manifest.name)}`
+  const earlier = await client.get<RegisteredBlock>(route).catch((error: unknown) => {
     if (asNightshiftError(error).code !== 'NS_E_BLOCK_UNKNOWN') throw error
   })
   if (earlier === undefined) return []
