@@ -27,6 +27,8 @@ if (NO_NET !== undefined) console.warn(`egress tests are skipped: ${NO_NET}`)
  */
 const PUBLIC = { name: 'nstest-public', subnet: '198.51.100' }
 const HOSTS = [PUBLIC, { name: 'nstest-home', subnet: '10.213.77' }]
+/** Stands in for a metadata service. It is routed like the internet, so only the link-local rule blocks it. */
+const LINK_LOCAL = '169.254.213.2'
 const INTERNET = '192.88.99.2'
 const NEIGHBOURS = '/proc/sys/net/ipv4/neigh/default/gc_thresh3'
 
@@ -144,8 +146,10 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       servers.push(server)
       await once(server.stdout as NodeJS.EventEmitter, 'data')
     }
-    ip('-n', PUBLIC.name, 'addr', 'add', `${INTERNET}/32`, 'dev', `${PUBLIC.name}n`)
-    ip('route', 'add', INTERNET, 'via', `${PUBLIC.subnet}.2`)
+    for (const address of [INTERNET, LINK_LOCAL]) {
+      ip('-n', PUBLIC.name, 'addr', 'add', `${address}/32`, 'dev', `${PUBLIC.name}n`)
+      ip('route', 'add', address, 'via', `${PUBLIC.subnet}.2`)
+    }
     here = createServer(socket => {
       socket.end('hello from the host\n')
     })
@@ -175,7 +179,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
         'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"',
         `for host in 198.51.100.1 10.213.77.1 $(route -n 2>/dev/null | grep '^0.0.0.0' | tr ` +
           `-s ' ' | cut -d' ' -f2); do nc -w 2 $host ${port} </dev/null || echo "host: no"; done`,
-        'nc -w 2 169.254.169.254 80 </dev/null || echo "metadata: no"'
+        `nc -w 2 ${LINK_LOCAL} 8080 </dev/null || echo "metadata: no"`
       ].join('\n'),
       { container: { network: 'egress' } }
     )

@@ -1,8 +1,10 @@
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync, statSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import http from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -125,7 +127,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   })
 
   it('asks nothing of the file system that its results are on', async () => {
-    const { log } = await rig.run(image, 'fsfreeze --freeze /results')
+    const { log } = await rig.run(image, 'fsfreeze --unfreeze /results')
     expect(log).toMatch(/not supported/)
   })
 
@@ -196,24 +198,25 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).toBe(`${64 * 1024 * 1024}\n256\n`)
   })
 
-  it('sees no network, no other process, no engine, no metadata service', async () => {
+  it('has only its own loopback, no route, and no engine socket', async () => {
+    const server = http.createServer().listen(0, '127.0.0.1')
+    onTestFinished(() => void server.close())
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
     const { log } = await rig.run(
       image,
       'grep : /proc/net/dev | cut -d: -f1 | tr -d " "; ' +
         'ls /var/run/docker.sock /run/docker.sock 2>&1 | grep -v "No such"; ' +
-        'ps | grep -vE "PID|sh |ps|init|grep" ; nc -w 2 169.254.169.254 80 2>&1; nc -w 2 172.17.0.1 80 2>&1; true'
+        `grep -v ^Iface /proc/net/route; nc -w 2 127.0.0.1 ${port} 2>&1 </dev/null; true`
     )
-    const lines = log.split('\n')
-    expect(lines[0]).toBe('lo')
-    expect(log).not.toMatch(/docker\.sock/)
-    expect(log.match(/unreachable/g)?.length, log).toBe(2)
+    expect(log).toMatch(/^lo\nnc: .*refused\n$/)
   })
 
   it('reads nothing of the host through /proc and /sys, and changes nothing there', async () => {
     const { log } = await rig.run(
       image,
-      'cat /proc/kcore 2>/dev/null | head -c 1 | wc -c; echo b > /proc/sysrq-trigger; ' +
-        'echo 1 > /proc/sys/kernel/panic; head -c 10 /dev/mem; ls /sys/firmware | wc -l; cat /proc/keys; hostname'
+      'cat /proc/kcore 2>/dev/null | head -c 1 | wc -c; true > /proc/sysrq-trigger; ' +
+        'true > /proc/sys/kernel/panic; head -c 10 /dev/mem; ls /sys/firmware | wc -l; cat /proc/keys; hostname'
     )
     expect(log).toMatch(/^0\n/m)
     expect(log).toMatch(/sysrq-trigger: (Read-only|Permission|nonexistent)/)
