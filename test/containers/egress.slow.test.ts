@@ -2,7 +2,7 @@ import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from 'nod
 import { createSocket } from 'node:dgram'
 import { Resolver } from 'node:dns'
 import { once } from 'node:events'
-import { chmodSync, existsSync, readFileSync } from 'node:fs'
+import { chmodSync, existsSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -30,7 +30,6 @@ const HOSTS = [PUBLIC, { name: 'nstest-home', subnet: '10.213.77' }]
 /** Stands in for a metadata service. It is routed like the internet, so only the link-local rule blocks it. */
 const LINK_LOCAL = '169.254.213.2'
 const INTERNET = '192.88.99.2'
-const NEIGHBOURS = '/proc/sys/net/ipv4/neigh/default/gc_thresh3'
 
 function removeHosts(): void {
   for (const { name } of HOSTS) {
@@ -43,16 +42,6 @@ function removeHosts(): void {
 function remembered(from: string): number {
   const options = { encoding: 'utf8', stdio: 'pipe', maxBuffer: Infinity } as const
   return execFileSync('conntrack', ['-L', '-s', from], options).split('\n').length - 1
-}
-
-/** Has it remember some, as an app does that ends them without a word. */
-function remember(from: string, count: number): void {
-  const lines = Array.from(
-    { length: count },
-    (_, i) => `-I -p udp -s ${from} -d ${INTERNET} --sport ${1 + (i >> 8)} --dport ${1 + (i & 255)} -t 60\n`
-  )
-  // it opens its input by name, which takes a pipe
-  execFileSync('sh', ['-c', 'cat | conntrack -R -'], { input: lines.join(''), stdio: 'pipe' })
 }
 
 function fenceRules(): string {
@@ -370,27 +359,14 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     await vi.waitFor(() => expect(rig.executor.trafficBytes - before).toBeGreaterThan(4 * 1024 ** 2), 10_000)
   })
 
-  it("cannot fill this machine's table of connections, without which it can open none", async () => {
+  it('has its new connections rate-limited', async () => {
     const flood =
       `const socket = require('dgram').createSocket('udp4'); let port = 10_000; ` +
       `const next = () => (++port > 30_000 ? socket.close() : socket.send('', port, '${INTERNET}', next)); next()`
     const [count, address] = await asTask(flood, (_, address) => [remembered(address), address] as const)
     expect(count).toBeGreaterThan(500)
     expect(count).toBeLessThan(10_000)
-    // what it would open in some minutes
-    const table = (name: string): number => Number(readFileSync(`/proc/sys/net/netfilter/nf_conntrack_${name}`, 'utf8'))
-    const [most, before] = [Math.min(2 ** 18, table('max')), table('count')]
-    other = address.replace(/\d+$/, '200')
-    remember(other, 10)
-    remember(address, Math.floor(most * 0.4))
-    await vi.waitFor(() => expect(table('count') - before).toBeLessThan(most / 4), 40_000)
-    expect(remembered(other)).toBe(10)
-  })
-
-  it.runIf(existsSync(NEIGHBOURS))("cannot fill this machine's table of neighbours by calling its own", async () => {
-    const limit = await asTask('', () => Number(readFileSync(NEIGHBOURS, 'utf8')))
-    // all addresses of their network, for each of a thousand tasks
-    expect(limit).toBeGreaterThan(1000 * 2 ** 16)
+    other = address
   })
 
   it("gets few connections to the engine's server of names, as each takes memory of the engine", async () => {
@@ -432,7 +408,6 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(networks).toEqual([])
     expect(fenceRules()).not.toMatch(/nightshift/i)
     if (other !== undefined) expect(remembered(other)).toBe(0)
-    if (existsSync(NEIGHBOURS)) expect(Number(readFileSync(NEIGHBOURS, 'utf8'))).toBeLessThan(1000 * 2 ** 16)
   })
 
   it('leaves no network behind where the fence cannot be built, and names the packages for it', async () => {

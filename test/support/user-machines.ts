@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -56,9 +56,8 @@ export class UserMachines {
   /** Adds another person's machine that meets the prerequisites of `--containers-of-others`. Needs root. */
   async addContributor(name: Contributor): Promise<void> {
     if (this.#internet === undefined) throw new Error('network namespaces and cgroups need root')
-    for (const dir of [name, 'proc']) await mkdir(join(this.#dir, dir), { recursive: true })
+    await mkdir(join(this.#dir, name), { recursive: true })
     await chown(join(this.#dir, name), NOBODY, NOBODY)
-    await writeFile(join(this.#dir, 'max_user_watches'), '1000000000\n')
     this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, NOBODY))
     await this.#internet.host(name, MACHINES.length + this.#contributors.size)
   }
@@ -67,13 +66,7 @@ export class UserMachines {
   #enter(internet: Internet, on: Machine): readonly string[] {
     const cgroups = this.#contributors.get(on)
     if (cgroups === undefined) return internet.on(on)
-    const script = [
-      cgroups.enter,
-      // The sysctl is global, so a file stands in for it. Bubblewrap needs one procfs without mounts on it.
-      `mount -t proc proc ${this.#dir}/proc`,
-      `mount --bind ${this.#dir}/max_user_watches /proc/sys/fs/epoll/max_user_watches`,
-      'exec "$@"'
-    ].join(' && ')
+    const script = `${cgroups.enter} && exec "$@"`
     // `ip netns exec` would hide /sys/fs/cgroup
     return ['nsenter', `--net=/run/netns/${internet.of(on)}`, 'unshare', '--mount', 'sh', '-c', script, 'sh']
   }

@@ -17,7 +17,6 @@ import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
 import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
 import { containerGpuLimits } from '../gpus/containers.ts'
 import { GpuPool } from '../gpus/pool.ts'
-import { KernelWatch } from './kernel-watch.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
 import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
@@ -79,7 +78,6 @@ export class ContainerExecutor implements Executor {
   /** tasks whose container exists or is being created */
   readonly #prepared: Limiter
   readonly #gpus: GpuPool
-  readonly #kernel: KernelWatch
   readonly #tasks = new RunningTasks()
   readonly #used = { cpuMs: 0, trafficBytes: 0 }
   /** the count is of the whole process */
@@ -98,7 +96,6 @@ export class ContainerExecutor implements Executor {
     this.#slots = new Limiter(options.slots)
     this.#prepared = new Limiter(options.slots * 2)
     this.#gpus = options.gpus ?? new GpuPool()
-    this.#kernel = new KernelWatch(this.#log)
   }
 
   /** Processor time that was measured of all containers so far, milliseconds. */
@@ -173,7 +170,6 @@ export class ContainerExecutor implements Executor {
       imageNames: this.#options.imageNames,
       slots: this.#slots,
       gpus: this.#gpus,
-      kernel: this.#kernel,
       coresPerSlot,
       cores,
       niceness: niceness ?? (() => 0),
@@ -365,7 +361,6 @@ export class ContainerExecutor implements Executor {
       cores,
       slots: this.#slots,
       gpus: this.#gpus,
-      kernel: this.#kernel,
       init: this.#hasInit,
       used: this.#used,
       closing: this.#tasks.signal,

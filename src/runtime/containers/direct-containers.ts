@@ -24,7 +24,6 @@ import { IMAGES_FOLDER } from './folders.ts'
 import { unpackedAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
-import type { KernelWatch } from './kernel-watch.ts'
 import { containerApps, openScratch } from './workspace.ts'
 import { failureOf } from './engine.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
@@ -38,7 +37,6 @@ interface DirectOptions {
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly slots: Limiter
   readonly gpus: GpuPool
-  readonly kernel: KernelWatch
   readonly coresPerSlot: number
   readonly cores: number
   /** scheduling priority, 0 to 19 */
@@ -186,34 +184,29 @@ export class DirectContainers {
     io: TaskIo,
     { container, folders, command, gpus, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
-    const { coresPerSlot, cores, niceness, kernel } = this.#options
+    const { coresPerSlot, cores, niceness } = this.#options
     const { limits } = task
     const logs = new LogCapture(limits.logBytes, (stream, text) => {
       if (missingProgram(text) === undefined) io.onLog?.(stream, text)
     })
     const hasNetwork = container.network !== 'none'
-    const end = await kernel.around(
-      { memoryMiB: limits.memoryMiB, hasGpus: gpus.length > 0, onCpu: io.onCpu },
-      io.signal,
-      async signal =>
-        await runProgram(
-          async group => await directCommand({ image, folders, command, limits, group, gpus, hasNetwork }),
-          {
-            limits,
-            processes: LIMITS.containerProcesses,
-            areas: [folders.area],
-            logs,
-            signal,
-            groups: this.#groups,
-            cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
-            onCpu: io.onCpu,
-            niceness: niceness(),
-            onStart: io.onStart,
-            isWarm: task.attach !== undefined,
-            gate: io.gate,
-            spentMs
-          }
-        )
+    const end = await runProgram(
+      async group => await directCommand({ image, folders, command, limits, group, gpus, hasNetwork }),
+      {
+        limits,
+        processes: LIMITS.containerProcesses,
+        areas: [folders.area],
+        logs,
+        signal: io.signal,
+        groups: this.#groups,
+        cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
+        onCpu: io.onCpu,
+        niceness: niceness(),
+        onStart: io.onStart,
+        isWarm: task.attach !== undefined,
+        gate: io.gate,
+        spentMs
+      }
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }

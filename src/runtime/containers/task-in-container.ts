@@ -14,7 +14,6 @@ import type { ReadyImage } from './image-store.ts'
 import { createContainer, failureOf, LABEL, removeContainer, statusOf } from './engine.ts'
 import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
-import type { KernelWatch } from './kernel-watch.ts'
 import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -25,7 +24,6 @@ export interface TaskHost {
   /** for containers that run; others are created and wait */
   readonly slots: Limiter
   readonly gpus: GpuPool
-  readonly kernel: KernelWatch
   readonly coresPerSlot: number
   readonly cores: number
   readonly labels: Readonly<Record<string, string>>
@@ -142,29 +140,24 @@ class ContainerRun {
           if (!INIT_FAILURE.test(text)) io.onLog?.(stream, text)
         })
         try {
-          const end = await host.kernel.around(
-            { memoryMiB: task.limits.memoryMiB, hasGpus: devices.length > 0, onCpu: io.onCpu },
-            io.signal,
-            async signal =>
-              await runContainer(next, {
-                engine: workspace.engine.info,
-                limits: task.limits,
-                area: folders.area,
-                usage: workspace.usage,
-                sockets: workspace.sockets,
-                used: host.used,
-                beforeStart: isFenced(container) ? workspace.egress?.raise : host.beforeStart,
-                fence: isFenced(container) ? workspace.egress?.fence : undefined,
-                logs: this.#logs,
-                signal,
-                onStart: io.onStart,
-                gate: io.gate,
-                spentMs,
-                cores: () => this.#cores(),
-                onCpu: io.onCpu,
-                madeCores
-              })
-          )
+          const end = await runContainer(next, {
+            engine: workspace.engine.info,
+            limits: task.limits,
+            area: folders.area,
+            usage: workspace.usage,
+            sockets: workspace.sockets,
+            used: host.used,
+            beforeStart: isFenced(container) ? workspace.egress?.raise : host.beforeStart,
+            fence: isFenced(container) ? workspace.egress?.fence : undefined,
+            logs: this.#logs,
+            signal: io.signal,
+            onStart: io.onStart,
+            gate: io.gate,
+            spentMs,
+            cores: () => this.#cores(),
+            onCpu: io.onCpu,
+            madeCores
+          })
           if (end.exitCode !== 0 || end.oomKilled) return end
           // the answer takes a while, in which the next one can run
           releaseSlot()

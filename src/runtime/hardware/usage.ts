@@ -109,11 +109,11 @@ export function ownMs(): number {
  * Processor time of a process and its ended children, in the user's code and in the kernel, milliseconds.
  * @param stat of proc(5), where the name of the process, in parentheses, may contain spaces
  */
-export function cpuMsOf(stat: string, only?: 'children'): number {
+export function cpuMsOf(stat: string): number {
   const times = stat
     .slice(stat.lastIndexOf(')') + 2)
     .split(' ', 15)
-    .slice(only === undefined ? 11 : 13)
+    .slice(11)
   return times.reduce((ticks, field) => ticks + Number(field), 0) * TICK_MS
 }
 

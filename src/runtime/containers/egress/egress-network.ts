@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import pLimit from 'p-limit'
 import { errorMessage } from '../../../model/errors.ts'
 import { publicNetworks } from '../../../data/sources/network-guard.ts'
-import { ConnectionTable, forgetConnections, liftNeighbourLimit } from './connection-table.ts'
+import { forgetConnections } from './connection-table.ts'
 import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from '../engine.ts'
 import { RouterAddresses } from '../../../data/sources/router-addresses.ts'
@@ -55,7 +55,7 @@ const BLOCKED = [
 /** Azure tells a machine its secrets at this public address. It looks names up there too, by UDP. */
 const AZURE_HOST = '168.63.129.16/32'
 
-/** Of one task in a second. With more it could fill the `ConnectionTable` faster than that is trimmed. */
+/** Rate limit per task and second. */
 const NEW_CONNECTIONS = 200
 
 /** The engine answers there, inside the network of each task, and keeps 64 KiB for each connection for some seconds. */
@@ -132,10 +132,9 @@ export async function openEgress(
     const raise = async (): Promise<void> => await inTurn(raiseFence, engine, routers)
     await prepare()
     await raise()
-    const connections = new ConnectionTable(async () => await subnetOf(engine))
     const renew = async (): Promise<void> =>
       await inTurn(async () => (hasBridge() ? await raiseFence(engine, routers) : undefined))
-    const watch = new EgressWatch({ bridge: BRIDGE, connections, raise: renew, onTraffic, log })
+    const watch = new EgressWatch({ bridge: BRIDGE, raise: renew, onTraffic, log })
     return {
       network: NETWORK,
       resolver,
@@ -183,7 +182,6 @@ async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Pr
     if (place > 0) lines.push(`-D ${jumpOf(hook)}`)
     return place === 0 ? lines : [...lines, `-I ${jumpOf(hook)}`]
   })
-  await liftNeighbourLimit(true)
 }
 
 /**
@@ -250,7 +248,6 @@ async function removeFence(): Promise<void> {
   // nodes that began at the same time have each made one
   for (const hook of HOOKS) while ((await placeOfJump(hook)) >= 0) await iptables(hook, `-D ${jumpOf(hook)}`)
   await replaceChains(hook => [`-X ${chainOf(hook)}`])
-  await liftNeighbourLimit(false)
 }
 
 async function subnetOf(engine: ContainerEngine): Promise<string> {

@@ -1,18 +1,15 @@
 import { readFileSync } from 'node:fs'
 import { errorMessage } from '../../../model/errors.ts'
-import type { ConnectionTable } from './connection-table.ts'
 import { interfaceBytes } from '../usage.ts'
 
 const LOOK_MS = 1000
 const RAISE_MS = 5000
 const NOT_RAISED = 'The fence around tasks cannot be renewed for now'
-const NOT_TRIMMED = "Tasks cannot be held to their share of this machine's connections for now"
 const NOT_COUNTED = 'The traffic of tasks cannot be counted for now'
 
 interface WatchOptions {
   /** the interface of this machine that all these tasks are behind */
   readonly bridge: string
-  readonly connections: Pick<ConnectionTable, 'trim'>
   /** renews their fence: a firewall may be reloaded, and a machine may move, while a task runs */
   readonly raise: () => Promise<void>
   readonly onTraffic: (bytes: number) => void
@@ -29,7 +26,6 @@ export class EgressWatch {
   /** what did not work the last time: each look tries again, and only the first failure is logged */
   readonly #failing = new Set<string>()
   #bytes: number
-  #isTrimming = false
   #raised = { atMs: performance.now(), bytes: 0 }
 
   constructor(options: WatchOptions) {
@@ -44,7 +40,6 @@ export class EgressWatch {
 
   #look(): void {
     this.#countTraffic()
-    if (!this.#isTrimming) void this.#trim()
     if (this.#bytes !== this.#raised.bytes && performance.now() - this.#raised.atMs >= RAISE_MS) void this.#raise()
   }
 
@@ -57,17 +52,6 @@ export class EgressWatch {
       this.#fail(NOT_RAISED, error)
     }
     this.#raised.atMs = performance.now()
-  }
-
-  async #trim(): Promise<void> {
-    this.#isTrimming = true
-    try {
-      await this.#options.connections.trim()
-      this.#failing.delete(NOT_TRIMMED)
-    } catch (error) {
-      this.#fail(NOT_TRIMMED, error)
-    }
-    this.#isTrimming = false
   }
 
   #countTraffic(): void {
