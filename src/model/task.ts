@@ -227,13 +227,15 @@ export interface Executor {
    * Fetches the image of a container before its task takes a place: it may never come.
    * @param from whom the work for it is charged to: the coordinator that gives it, or its host
    * @param sender that coordinator: others, also at its host, neither wait for what it sends nor have a right to it
+   * @param isTrusted whether job and app are the owner's; only then an engine gets the original layers
    * @returns what lets the image go, or why there is none
    */
   fetchImage?: (
     image: Image,
     from: string,
     io: Pick<TaskIo, 'imagePart' | 'signal'>,
-    sender: string
+    sender: string,
+    isTrusted: boolean
   ) => Promise<(() => void) | FailedOutcome>
   /** What its tasks can call on this machine; only on platform host. */
   tools?: () => Promise<MachineTools>

@@ -215,7 +215,7 @@ export class TaskRunner {
 
   /** Fetches the image of a container, which stays until it is let go; or says why the task fails without it. */
   async #fetchImage(
-    { coordinator, charged }: LeasedTask,
+    { coordinator, charged, cacheUser }: LeasedTask,
     { spec: { platform, container } }: JobBundle,
     signal: AbortSignal
   ): Promise<TaskResult | { readonly letGo: () => void }> {
@@ -231,7 +231,11 @@ export class TaskRunner {
     const endTurn = takesTurn ? await this.#turns.acquire({ scope: charged, signal }) : undefined
     try {
       signal.throwIfAborted()
-      const fetched = await executors.get(platform)?.fetchImage?.(image, charged, { imagePart, signal }, coordinator)
+      // only the owner's app in the owner's job has the coordinator itself as its user
+      const isTrusted = cacheUser === coordinator
+      const fetched = await executors
+        .get(platform)
+        ?.fetchImage?.(image, charged, { imagePart, signal }, coordinator, isTrusted)
       if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
       return { letGo: fetched ?? (() => undefined) }
     } finally {

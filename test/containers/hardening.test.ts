@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, statSync } from 'node:fs'
@@ -426,16 +425,29 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(await run('sleep 0.8', 1000)).toMatchObject({ ok: false, code: 'TIMEOUT' })
   })
 
-  it.runIf(HAS_ENGINE)('leaves no layers of an image that its engine could not unpack', async () => {
-    const name = randomUUID()
-    const belowFile = ['a', 'a/b'].map(name => ({ name, content: '' }))
-    const layers = [await tar([{ name, content: 'x' }]), await tar(belowFile)]
-    const { outcome } = await rig.run(makeImage(layers), 'true')
-    expect(outcome).toMatchObject({ code: 'IMAGE_UNAVAILABLE' })
-    // a layer that the node refuses would never get to the engine
-    expect(JSON.stringify(outcome)).not.toContain('a layer of the image')
-    const { dataDir } = (await rig.engine()).info
-    expect(spawnSync('find', [dataDir, '-maxdepth', '4', '-name', name], { encoding: 'utf8' }).stdout).toBe('')
+  it.runIf(HAS_ENGINE).each([
+    ['an untrusted image, flattened', false, 1],
+    ['a trusted image, in its original layers', true, 4]
+  ])('sees the files of %s', async (_, isTrusted, layerCount) => {
+    const directory = { name: 'd/', type: 'directory' } as const
+    const layered = makeImage([
+      await busyboxLayer(),
+      await tar([directory, ...['gone', 'kept', 'né w'].map(name => ({ name: `d/${name}`, content: 'old' }))]),
+      await tar([
+        directory,
+        { name: 'd/.wh.gone', content: '' },
+        { name: 'd/né w', content: 'new' },
+        { name: 'd/same', type: 'link', linkname: 'd/né w' },
+        { name: randomUUID(), content: '' }
+      ])
+    ])
+    const io = { imagePart: layered.imagePart, signal: new AbortController().signal }
+    expect(await rig.executor.fetchImage(layered.image, 'c', io, 'c', isTrusted)).toBeTypeOf('function')
+    const { log } = await rig.run(layered, "cd /d; grep '' *; stat -c '%h %a %Y' same")
+    expect(log).toBe('kept:old\nné w:new\nsame:new\n2 755 0\n')
+    const { api } = await rig.engine()
+    const { RootFS } = await api.getImage(`localhost/nightshift/image:${layered.image.config.sha256}`).inspect()
+    expect(RootFS.Layers).toHaveLength(layerCount)
   })
 
   it('leaves nothing behind', async () => {

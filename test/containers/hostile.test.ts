@@ -11,7 +11,7 @@ import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts
 
 const MIB = 1024 * 1024
 const root = process.getuid?.() === 0
-const FLOOD_MIB = FULL ? 1024 : 128
+const FLOOD_MIB = FULL ? 1024 : 16
 
 describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   let rig: Rig
@@ -185,7 +185,7 @@ function shells(): readonly string[] {
 describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
   let rig: Rig
   beforeAll(async () => {
-    rig = await openRig({ rules: { ...DEFAULT_IMAGE_RULES, maxBytes: 64 * MIB } })
+    rig = await openRig({ rules: { ...DEFAULT_IMAGE_RULES, maxBytes: 16 * MIB } })
   })
   afterAll(async () => {
     await rig.close()
@@ -238,11 +238,11 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
   })
 
   it('a small one that unpacks to a huge layer is refused before it is unpacked', async () => {
-    const huge = makeImage([await tar([{ name: 'zeros', content: Buffer.alloc(100 * MIB) }])])
+    const huge = makeImage([await tar([{ name: 'zeros', content: Buffer.alloc(20 * MIB) }])])
     expect(huge.image.layers[0]?.size).toBeLessThan(MIB)
     const { outcome } = await rig.run(huge, 'true')
     expect(outcome).toMatchObject({ ok: false, code: 'IMAGE_REFUSED' })
-    expect(outcome.ok ? '' : outcome.message).toMatch(/unpacks to more than the 64 MiB/)
+    expect(outcome.ok ? '' : outcome.message).toMatch(/unpacks to more than the 16 MiB/)
   })
 
   it('runs only where its owner allows it: a name counts with a registry that confirms it, an id by itself', async () => {

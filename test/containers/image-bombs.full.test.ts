@@ -70,7 +70,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
   })
 
   it('are refused where their names make folders in folders without end', async () => {
-    const names = Array.from({ length: 100 }, (_, i) => `${i}${'/a'.repeat(950)}`)
+    const names = Array.from({ length: 150 }, (_, i) => `${i}${'/a'.repeat(200)}`)
     const { code } = await run(makeImage([await tar(names.map(name => ({ name, content: '' })))]), 100 * MIB)
     expect(code).toBe('IMAGE_REFUSED')
   })

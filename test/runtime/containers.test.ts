@@ -369,7 +369,7 @@ it('an image counts with all copies that an engine makes of its layers', async (
     }
     const rules = { ...DEFAULT_IMAGE_RULES, maxBytes: 1_000_000 }
     const images = await TaskImages.open({ store, rules, names: undefined, dir: '/', log: () => undefined })
-    return await images.acquire(image, imagePart, new AbortController().signal)
+    return await images.acquire(image, imagePart, new AbortController().signal, '', '', true)
   }
   await acquire(false)
   await expect(acquire(true)).rejects.toThrow(/unpacks to more/)

@@ -1,14 +1,15 @@
-import { statfsSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
 import { type ContainerEngine, containerdFolder, type EngineInfo } from '../../src/runtime/containers/engine.ts'
-import type { ImageContent, ReadyImage } from '../../src/runtime/containers/image-store.ts'
+import type { ReadyImage } from '../../src/runtime/containers/image-store.ts'
 import type { TaskFailure } from '../../src/runtime/failures.ts'
-import { freeBytes } from '../../src/fs/disk-reserve.ts'
+import { TaskImages } from '../../src/runtime/containers/task-images.ts'
+import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
+import * as disk from '../../src/fs/disk-reserve.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
 import { getImage, scratch } from './support/tasks.ts'
 
@@ -17,11 +18,11 @@ const MIB = 1024 * 1024
 it('an engine gets no image where a disk has no room for it, or for the copy that Podman makes first', async () => {
   const dataDir = scratch()
   const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
-  const free = await freeBytes(dataDir)
+  const free = await disk.freeBytes(dataDir)
   const load = async (info: Partial<EngineInfo>, share: number): Promise<void> => {
     const loadImage = async (archive: Readable): Promise<Readable> =>
       Readable.from([(await buffer(archive)).subarray(0, 0)])
-    const store = new EngineImageStore({ api: { loadImage, getImage }, info } as unknown as ContainerEngine)
+    const store = new EngineImageStore({ api: { loadImage, getImage }, info } as unknown as ContainerEngine, scratch())
     const content = {
       from: 'c',
       sender: 'c',
@@ -29,6 +30,8 @@ it('an engine gets no image where a disk has no room for it, or for the copy tha
       diffIds: [''],
       layer: ({ sha256 }: { readonly sha256: string }) => Readable.from([parts.get(sha256)]),
       keep: () => {},
+      chargeInode: () => {},
+      isTrusted: true,
       unpackedBytes: () => share * free
     }
     await store.load(image, content, new AbortController().signal)
@@ -60,12 +63,12 @@ describe.each([
       getImage: () => ({ inspect: () => Promise.resolve({ Id: 'id', Size: bytes() }) }),
       listImages: () => Promise.resolve([{ RepoTags: ['localhost/nightshift/image:key'], Size: bytes(), Created: 0 }])
     }
-    return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine)
+    return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine, scratch())
   }
 
   it('makes a container only where the disk has room for what it copies of the image', async () => {
     const dataDir = scratch()
-    const free = await freeBytes(dataDir)
+    const free = await disk.freeBytes(dataDir)
     let share = 0
     const store = storeWith(() => share * free, dataDir)
     const imageOf = async (part: number): Promise<ReadyImage> => {
@@ -87,46 +90,34 @@ describe.each([
   })
 })
 
-// Some disks have room for any number of files.
-it.skipIf(statfsSync(tmpdir()).files === 0)('an engine gets no more files than its disk can have', async () => {
+it('refuses an image with more files than the engine has free inodes', async () => {
   const dataDir = scratch()
-  const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
-  const { signal } = new AbortController()
-  const load = async (share: number, copiesLayers: boolean): Promise<EngineImageStore> => {
-    let isLoaded = false
-    const api = {
-      loadImage: async (archive: Readable) => {
-        isLoaded = (await buffer(archive)).length > 0
-        return Readable.from([])
-      },
-      getImage: () => (isLoaded ? { inspect: () => Promise.resolve({ Id: 'id', Size: 1 }) } : getImage())
-    }
-    const store = new EngineImageStore({ api, info: { dataDir, copiesLayers } } as unknown as ContainerEngine)
-    const names = { count: share * statfsSync(dataDir).ffree, hasDevices: false, sbinLinks: new Map() }
-    const layer: ImageContent['layer'] = ({ sha256 }, _, watch) => {
-      watch?.onRead?.({ bytes: 1, names })
-      return Readable.from([parts.get(sha256)])
-    }
-    const config = parts.get(image.config.sha256) ?? new Uint8Array()
-    await store.load(
-      image,
-      { from: 'c', sender: 'c', config, diffIds: [''], layer, keep: () => {}, unpackedBytes: () => 1 },
-      signal
-    )
-    return store
-  }
-  await expect(load(1.2, false)).rejects.toThrow(/disk of this machine is full/)
-  await load(0.6, false)
-  await expect(load(0.6, true)).rejects.toThrow(/disk of this machine is full/)
-  const store = await load(0.1, true)
-  expect((await store.find(image.config.sha256))?.copy?.files).toBeGreaterThan(0.15 * statfsSync(dataDir).ffree)
+  const isDiskLow = vi
+    .spyOn(disk, 'isDiskLow')
+    .mockImplementation((_dir, _bytes, files = 0) => Promise.resolve(files > 100))
+  onTestFinished(() => isDiskLow.mockRestore())
+  const { image, imagePart } = makeImage([await tar([{ name: `${'d/'.repeat(100)}a`, content: 'a' }])])
+  const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])
+  const api = { loadImage, getImage, listImages: () => Promise.resolve([]) }
+  const store = new EngineImageStore({ api, info: { dataDir } } as unknown as ContainerEngine, scratch())
+  const images = await TaskImages.open({
+    store,
+    rules: DEFAULT_IMAGE_RULES,
+    names: undefined,
+    dir: dataDir,
+    log: vi.fn()
+  })
+  onTestFinished(() => images.close())
+  await expect(images.acquire(image, imagePart, new AbortController().signal)).rejects.toMatchObject({
+    failure: { code: 'DISK_FULL' }
+  })
 })
 
 it('an engine gets no more of a layer once its disk has no room, which need not be that of the node', async () => {
   const dataDir = scratch()
   const { image } = makeImage([Buffer.alloc(64 * MIB)], { gzip: false })
   const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])
-  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir } } as unknown as ContainerEngine)
+  const store = new EngineImageStore({ api: { loadImage }, info: { dataDir } } as unknown as ContainerEngine, scratch())
   let sent = 0
   const layer = async function* (): AsyncGenerator<Uint8Array> {
     for (; sent < 64; sent++) yield await Promise.resolve(Buffer.alloc(MIB))
@@ -138,6 +129,8 @@ it('an engine gets no more of a layer once its disk has no room, which need not 
     diffIds: [''],
     layer,
     keep: () => {},
+    chargeInode: () => {},
+    isTrusted: true,
     unpackedBytes: () => Infinity
   }
   await expect(store.load(image, content, new AbortController().signal)).rejects.toThrow(/disk of this machine is full/)

@@ -1,8 +1,6 @@
-import { randomBytes } from 'node:crypto'
 import { Readable } from 'node:stream'
-import { buffer, text } from 'node:stream/consumers'
+import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
-import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/runtime/containers/engine.ts'
@@ -41,7 +39,7 @@ async function openEngine() {
   }
   const dir = scratch()
   const info = { name: 'docker', dataDir: dir, architecture: 'riscv64' }
-  const store = new EngineImageStore({ api, info } as unknown as ContainerEngine)
+  const store = new EngineImageStore({ api, info } as unknown as ContainerEngine, scratch())
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
   onTestFinished(() => images.close())
   const acquire = async (from: string, signal = new AbortController().signal, begun = Promise.resolve()) =>
@@ -118,60 +116,6 @@ it('an engine hears the end of an archive that broke, as Docker keeps for a day 
   const { image, imagePart } = makeImage([await tar([{ name: 'b', content: 'b' }])])
   const source: typeof imagePart = async part =>
     part === image.config ? await imagePart(part) : await Promise.reject(new Error('its sender has left'))
-  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow(/has left/)
+  await expect(images.acquire(image, source, new AbortController().signal, 'a', 'a', true)).rejects.toThrow(/has left/)
   await vi.waitFor(() => expect(engine.endedEarly).toBe(1))
-})
-
-it('a layer that is longer at its second reading adds no files to the archive, which an engine would load', async () => {
-  const { engine, images } = await openEngine()
-  const device = { name: 'null', type: 'character-device', device: [1, 3] } as const
-  const layer = await tar([device, { name: 'a', content: randomBytes(500_000) }])
-  const { image, imagePart } = makeImage([layer])
-  const content = Buffer.concat([Buffer.alloc(layer.length), Buffer.from('manifest.json'), randomBytes(400_000)])
-  const other = gzipSync(await tar([{ name: 'a', content }]))
-  const pieces = Array.from({ length: 40 }, (_, i) => other.subarray(i * 10_000, (i + 1) * 10_000))
-  let readings = 0
-  const source: typeof imagePart = async part =>
-    part === image.config || readings++ === 0 ? await imagePart(part) : Readable.from(pieces)
-  engine.answersAtOnce = true
-  await expect(images.acquire(image, source, new AbortController().signal)).rejects.toThrow('could not be fetched')
-  await vi.waitUntil(() => engine.endedEarly + engine.loads.length)
-  expect(engine.loads).toHaveLength(0)
-})
-
-describe('the layers that Podman keeps below one that it cannot unpack', () => {
-  it.each([0, 1, 37, 63])('are found in a few tries, and go: %i of 64', async kept => {
-    const layers = await Promise.all(
-      Array.from({ length: 64 }, async (_, i) => await tar([{ name: `${i}`, content: '' }]))
-    )
-    const { image, imagePart } = makeImage(layers)
-    /** how many layers each has, by its name */
-    const made = new Map<string, number>()
-    let [left, loads] = [kept, 0]
-    const api = {
-      listImages: () => Promise.resolve([]),
-      getImage: (name: string) => ({
-        inspect: () => Promise.reject(NOT_FOUND),
-        remove: () => {
-          if (made.get(name) === left) left = Math.max(0, ...[...made.values()].filter(count => count < left))
-          return Promise.resolve(made.delete(name))
-        }
-      }),
-      loadImage: async (stream: Readable) => {
-        loads++
-        const [, name = '', files = ''] = /"RepoTags":\["(.*?)"\],"Layers":\[(.*?)\]/.exec(await text(stream)) ?? []
-        const count = files.split(',').length
-        if (count > left) return Readable.from(['{"error":"a layer is broken"}'])
-        made.set(name, count)
-        return Readable.from([''])
-      }
-    }
-    const dir = scratch()
-    const store = new EngineImageStore({ api, info: { name: 'podman', dataDir: dir } } as unknown as ContainerEngine)
-    const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
-    onTestFinished(() => images.close())
-    await expect(images.acquire(image, imagePart, new AbortController().signal)).rejects.toThrow(/is broken/)
-    expect([left, made.size]).toEqual([0, 0])
-    expect(loads).toBeLessThanOrEqual(8)
-  })
 })

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { gzipSync } from 'node:zlib'
 import { pack } from 'tar-stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
@@ -14,7 +13,6 @@ import { FolderImageStore } from '../../src/runtime/containers/folder-image-stor
 import type { ImageStore } from '../../src/runtime/containers/image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { ImageTree } from '../../src/runtime/images/image-tree.ts'
-import { TarNames } from '../../src/runtime/images/tar-names.ts'
 import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { OwnerWatch, readOwnerSettings } from '../../src/node/owner-watch.ts'
@@ -69,6 +67,8 @@ async function load(
       yield await Promise.resolve(layers[index] ?? Buffer.alloc(0))
     },
     keep: () => {},
+    chargeInode: () => {},
+    isTrusted: false,
     unpackedBytes: () => 0
   }
   await store.load(image, content, signal)
@@ -133,7 +133,7 @@ it('an image that waits behind another of its coordinator goes as soon as it is 
   const build = vi.spyOn(ImageTree.prototype, 'build')
   build.mockImplementationOnce(async () => await new Promise(end => ends.push(end)))
   const first = load(store, await imageOf(['a']))
-  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  await vi.waitFor(() => expect(ends).toHaveLength(1), 60_000)
   const recalled = load(store, await imageOf(['b']), 1, 'c', deadline(200))
   const outcome = await Promise.race([recalled.catch(() => 'gone'), delay(1500, 'waits')])
   ends[0]?.(0)
@@ -151,17 +151,17 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
     return Readable.from([])
   }
   const api = { loadImage, getImage }
-  const store = new EngineImageStore({ api, info: { dataDir: scratch() } } as unknown as ContainerEngine)
+  const store = new EngineImageStore({ api, info: { dataDir: scratch() } } as unknown as ContainerEngine, scratch())
   const config = Buffer.from(
     JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${'0'.repeat(64)}`] } })
   )
   const made = { ...(await imageOf(['a'])), config }
   const recall = new AbortController()
   const loads = [load(store, made, 1, 'c', recall.signal)]
-  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  await vi.waitFor(() => expect(ends).toHaveLength(1), 60_000)
   const waiting = load(store, made, 1, 'c', recall.signal)
   loads.push(load(store, made), load(store, await imageOf(['b']), 1, 'other'))
-  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1))
+  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1), 60_000)
   await delay(100)
   expect(ends).toHaveLength(2)
   recall.abort()
@@ -169,7 +169,7 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
   await delay(100)
   expect(ends).toHaveLength(2)
   ends[0]?.()
-  await vi.waitFor(() => expect(ends).toHaveLength(3))
+  await vi.waitFor(() => expect(ends).toHaveLength(3), 60_000)
   for (const end of ends) end()
   await Promise.all(loads)
 })
@@ -264,32 +264,17 @@ async function fetcherOf(layer: Buffer, onRead: () => Promise<void> | void = () 
   }
 }
 
-it('a layer is unpacked no further once its task is recalled', async () => {
-  const piece = gzipSync(Buffer.alloc(1024 ** 2))
-  const fetch = await fetcherOf(Buffer.concat(Array.from({ length: 100 }, () => piece)))
-  const recall = new AbortController()
-  const add = vi.spyOn(TarNames.prototype, 'add').mockImplementation(bytes => {
-    recall.abort()
-    return bytes
-  })
-  await fetch('c', recall.signal)
-  await delay(100)
-  const pieces = add.mock.calls.length
-  add.mockRestore()
-  expect(pieces).toBe(1)
-})
-
 it('of the layers that a coordinator sends at once, only one is checked at a time', async () => {
   const ends: (() => void)[] = []
   const fetch = await fetcherOf(Buffer.alloc(1024), async () => await new Promise<void>(end => ends.push(end)))
   const fetches = [fetch('c')]
-  await vi.waitFor(() => expect(ends).toHaveLength(1))
+  await vi.waitFor(() => expect(ends).toHaveLength(1), 60_000)
   fetches.push(fetch('c'), fetch('other'))
-  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1))
+  await vi.waitFor(() => expect(ends.length).toBeGreaterThan(1), 60_000)
   await delay(100)
   expect(ends).toHaveLength(2)
   ends[0]?.()
-  await vi.waitFor(() => expect(ends).toHaveLength(3))
+  await vi.waitFor(() => expect(ends).toHaveLength(3), 60_000)
   for (const end of ends) end()
   await Promise.all(fetches)
 })

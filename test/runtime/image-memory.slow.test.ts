@@ -62,6 +62,8 @@ async function load(store: FolderImageStore, from: string, names: readonly strin
       diffIds: [`sha256:${part.sha256}`],
       layer: () => Readable.from([layer]),
       keep: () => {},
+      chargeInode: () => {},
+      isTrusted: false,
       unpackedBytes: () => 0
     },
     new AbortController().signal
@@ -96,14 +98,20 @@ it.each([
 })
 
 /** What begins an image for an engine, and resolves when that waits for its last layer. Failures go to `failed`. */
-async function engineImages(failed: string[]): Promise<(from: string, layer: Buffer, padding?: number) => unknown> {
+async function engineImages(
+  failed: string[],
+  stalls = true
+): Promise<(from: string, layer: Buffer, padding?: number) => unknown> {
   const api = {
     listImages: () => Promise.resolve([]),
     getImage: () => ({ inspect: () => Promise.reject(Object.assign(new Error('none'), { statusCode: 404 })) }),
     loadImage: async (archive: Readable) => Readable.from([await buffer(archive)])
   }
   const dir = scratch()
-  const store = new EngineImageStore({ api, info: { name: 'docker', dataDir: dir } } as unknown as ContainerEngine)
+  const store = new EngineImageStore(
+    { api, info: { name: 'docker', dataDir: dir } } as unknown as ContainerEngine,
+    scratch()
+  )
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
   const end = new AbortController()
   const loads: Promise<unknown>[] = []
@@ -118,7 +126,7 @@ async function engineImages(failed: string[]): Promise<(from: string, layer: Buf
     const config = Buffer.concat([await buffer(await imagePart(image.config)), Buffer.alloc(padding, ' ')])
     await new Promise<void>(resolve => {
       const source: Parameters<TaskImages['acquire']>[1] = async (part, signal) => {
-        if (part === image.layers[0]) return await imagePart(part)
+        if (part === image.layers[0] || (!stalls && part === image.layers[1])) return await imagePart(part)
         if (part !== image.layers[1]) return Readable.from([config])
         resolve()
         if (!signal.aborted) await once(signal, 'abort')
@@ -134,13 +142,13 @@ const long = (count: number, entry: Omit<Entry, 'name'>, chars: number): Entry[]
   files(count).map(name => ({ name: name.padEnd(chars, 'n'), ...entry }))
 
 it.each<[string, readonly Entry[], number]>([
-  ['links', long(3000, { type: 'symlink', linkname: 'x'.repeat(99) }, 99), 0],
-  ['folders', long(450, { type: 'directory' }, 2000), 0],
+  ['links', long(300, { type: 'symlink', linkname: 'x'.repeat(99) }, 99), 0],
+  ['folders', long(450, { type: 'directory' }, 200), 0],
   ['config', [], MIB]
 ])('the %s of an image for an engine count, too', async (_, entries, padding) => {
-  leave(3 * MIB)
+  leave(MIB / 8)
   const failed: string[] = []
-  const begin = await engineImages(failed)
+  const begin = await engineImages(failed, false)
   await begin('host', await tar(entries), padding)
   await vi.waitFor(() => expect(failed).toEqual([expect.stringMatching(/has memory for/)]))
 })
@@ -148,8 +156,9 @@ it.each<[string, readonly Entry[], number]>([
 it('a host with many small images gives way before another with a larger one', async () => {
   const failed: string[] = []
   const begin = await engineImages(failed)
-  await begin('honest', await tar([]), MIB)
-  for (let i = 0; i < 24; i++) await begin('flood', await tar([]))
+  leave(2 * MIB)
+  await begin('honest', await tar([]), MIB / 8)
+  for (let i = 0; i < 24; i++) await begin('flood', await tar([]), MIB / 16)
   expect(new Set(failed.map(text => text.split(':')[0]))).toEqual(new Set(['flood']))
 })
 

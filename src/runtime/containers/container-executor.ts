@@ -256,12 +256,13 @@ export class ContainerExecutor implements Executor {
     image: Image,
     from: string,
     { imagePart, signal }: Pick<TaskIo, 'imagePart' | 'signal'>,
-    sender = from
+    sender = from,
+    isTrusted = false
   ): Promise<(() => void) | FailedOutcome> {
     const images = (this.#workspace ?? this.#direct)?.images
     if (images === undefined) return withoutRun(sandboxFailure('the container engine is away'))
     try {
-      await images.acquire(image, imagePart, signal, from, sender)
+      await images.acquire(image, imagePart, signal, from, sender, isTrusted)
       return () => images.release(image)
     } catch (error) {
       return withoutRun(failureOf(error, signal))

@@ -1,79 +1,45 @@
-import { createHash, type Hash, randomUUID } from 'node:crypto'
-import { posix } from 'node:path'
+import { createHash } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { manifestFile, type PackedFile, wholeFile } from '../images/archive.ts'
-import { EngineWays } from '../images/engine-ways.ts'
-import { withoutDevices } from '../images/layers.ts'
 import type { Image } from '../../model/machine.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
 import type { ImageContent } from './image-store.ts'
 
+export interface EngineLayer extends Omit<PackedFile, 'name'> {
+  readonly diffId: string
+}
+
 /**
- * What an engine gets of an image: as much as a container has of it where no engine starts it. Engines believe images.
- * They make their devices, by which an app reaches the console of the machine or has the engine read a disk, and Podman
- * fills variables without a value from its own environment.
+ * The files of an archive for `docker load`. The config is rewritten to hold only variables and volumes: Podman would
+ * fill a variable without a value from its own environment.
  * @param architecture of the engine: Docker leaves an image for another packed until a container is made of it
- * @param layers gets the hashes of the layers as they are sent
- * @param beforeEnd awaited when all has come from the sender, and the engine cannot load it yet
  */
 export async function* engineArchive(
   image: Image,
   { name, architecture }: { readonly name: string; readonly architecture: string },
-  content: ImageContent,
-  layers: string[],
-  beforeEnd: () => Promise<void>
+  config: Uint8Array,
+  layers: AsyncIterable<EngineLayer>
 ): AsyncGenerator<PackedFile> {
-  const files: string[] = []
-  const sbinLinks = new Map<string, string>()
-  const ways = new EngineWays(content.keep)
-  // one that is named twice comes twice: an engine unpacks it twice, and who counts what comes must see that
-  for (const [i, part] of image.layers.entries()) {
-    let tarBytes = 0
-    const data = content.layer(part, i, {
-      onEntry: ways.layer(),
-      onRead: ({ bytes, names }) => {
-        if (names.hasDevices) tarBytes = bytes
-        for (const [name, to] of names.sbinLinks) sbinLinks.set(name, to)
-      }
-    })
-    yield { name: `${i}.tar`, size: part.size, data }
-    if (tarBytes === 0) {
-      files.push(`${i}.tar`)
-      layers.push(content.diffIds[i] ?? '')
-      continue
-    }
-    // few layers have devices, so these are read again: the engine uses only what the manifest names
-    const hash = createHash('sha256')
-    yield { name: `${i}.plain.tar`, size: tarBytes, data: hashed(withoutDevices(content.layer(part, i)), hash) }
-    files.push(`${i}.plain.tar`)
-    layers.push(`sha256:${hash.digest('hex')}`)
+  const diffIds: string[] = []
+  for await (const { size, data, diffId } of layers) {
+    yield { name: `${diffIds.length}.tar`, size, data }
+    diffIds.push(diffId)
   }
-  await beforeEnd()
-  const top = await topLayer(settingsOf(content.config).volumes, sbinOf(sbinLinks))
-  yield wholeFile('top.tar', top)
-  layers.push(`sha256:${createHash('sha256').update(top).digest('hex')}`)
-  yield wholeFile('config.json', configOf(image, architecture, content.config, layers))
-  yield manifestFile(name, 'config.json', [...files, 'top.tar'])
+  yield wholeFile('config.json', configOf(image, architecture, config, diffIds))
+  yield manifestFile(
+    name,
+    'config.json',
+    diffIds.map((_, i) => `${i}.tar`)
+  )
 }
 
-/** An image that an engine loads only if it has all these layers already. */
-export function archiveOfKnown(name: string, architecture: string, layers: readonly string[]): readonly PackedFile[] {
-  // no task must know its id, as nothing covers these layers
-  const config = { architecture, os: 'linux', comment: randomUUID(), rootfs: { type: 'layers', diff_ids: layers } }
-  const files = layers.map((_, i) => `${i}.tar`)
-  return [
-    ...files.map(file => wholeFile(file, Buffer.from('no layer'))),
-    wholeFile('config.json', Buffer.from(JSON.stringify(config))),
-    manifestFile(name, 'config.json', files)
-  ]
-}
-
-async function* hashed(data: AsyncIterable<Uint8Array>, hash: Hash): AsyncGenerator<Uint8Array> {
-  for await (const bytes of data) {
-    hash.update(bytes)
-    yield bytes
-  }
+/** The layers of a trusted image as they are, which lets an engine share them between images, and the top layer. */
+export async function* originalLayers(image: Image, content: ImageContent): AsyncGenerator<EngineLayer> {
+  for (const [i, part] of image.layers.entries())
+    yield { size: part.size, data: content.layer(part, i), diffId: content.diffIds[i] ?? '' }
+  const top = await topLayer(content.config)
+  yield { size: top.length, data: [top], diffId: `sha256:${createHash('sha256').update(top).digest('hex')}` }
 }
 
 /** A folder in memory gets the rights of the one that it covers. */
@@ -84,33 +50,25 @@ const WRITABLE: readonly string[] = ['tmp', 'cache/user', 'var/tmp']
  */
 const EMPTIED = ['extra', 'run', 'cache/shared']
 
-/** The real folder for `/sbin`, where Docker mounts the first process. Only the links of usual systems stay. */
-function sbinOf(links: ReadonlyMap<string, string>): string {
-  const follow = (path: string): string => {
-    const to = links.get(path) ?? ''
-    return to === '' ? path : posix.resolve('/', path, '..', to).slice(1)
-  }
-  const found = follow(follow('sbin'))
-  return ['usr/sbin', 'usr/bin'].includes(found) ? found : 'sbin'
-}
-
 /**
  * Covers what an engine reads or mounts on. A link there could bring a pipe of the app into its way, or have it make
  * folders among the results, which only root can remove. To follow long ones can take it hours, and nothing can end a
  * container before it has started.
+ * @param sbinFolder the directory that /sbin is to resolve to; by default /sbin stays as it is
  */
-async function topLayer(volumes: readonly string[], sbinFolder: string): Promise<Buffer> {
+export async function topLayer(config: Uint8Array, sbinFolder?: string): Promise<Buffer> {
+  const { volumes } = settingsOf(config)
   const tar = pack()
   const mtime = new Date(0)
   const writable = [...WRITABLE, ...volumes].map(path => path.split('/').filter(Boolean).join('/'))
   const folders = ['etc', ...EMPTIED, ...MOUNT_POINTS, ...writable].flatMap(withParents)
   const sbin = folders.includes('sbin') ? 'sbin' : sbinFolder
-  for (const path of new Set([...folders, ...withParents(sbin)])) {
+  for (const path of new Set([...folders, ...withParents(sbin ?? '')])) {
     tar.entry({ name: `${path}/`, type: 'directory', mode: writable.includes(path) ? 0o1777 : 0o755, mtime })
     if ([...EMPTIED, ...writable].includes(path)) tar.entry({ name: `${path}/.wh..wh..opq`, mtime }, '')
   }
-  if (sbin !== 'sbin') tar.entry({ name: 'sbin', type: 'symlink', linkname: sbin, mtime })
-  tar.entry({ name: `${sbin}/docker-init`, mtime }, '')
+  if (sbin !== undefined && sbin !== 'sbin') tar.entry({ name: 'sbin', type: 'symlink', linkname: sbin, mtime })
+  if (sbin !== undefined) tar.entry({ name: `${sbin}/docker-init`, mtime }, '')
   for (const [name, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES }))
     tar.entry({ name, mode: 0o644, mtime }, text)
   tar.finalize()

@@ -1,4 +1,6 @@
-import { randomUUID } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { mkdtemp, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { Limiter } from '../../limits/limiter.ts'
@@ -6,9 +8,11 @@ import { packFiles } from '../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { CHECKED_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
+import { removeTree } from '../../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
-import { archiveOfKnown, engineArchive } from './engine-archive.ts'
-import { askPodman, type ContainerEngine, engineIsGone, statusOf } from './engine.ts'
+import { engineArchive, type EngineLayer, originalLayers } from './engine-archive.ts'
+import { askPodman, type ContainerEngine, statusOf } from './engine.ts'
+import { flattenImage } from './flatten-image.ts'
 import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
 /** The engine's repository for images that came with tasks. The tag is the hash of the config. */
@@ -35,6 +39,8 @@ class IsThere extends Error {}
 export class EngineImageStore implements ImageStore {
   readonly copiesLayers: boolean
   readonly #engine: ContainerEngine
+  /** where untrusted images are flattened */
+  readonly #scratchDir: string
   /** the images that it unpacks at the moment, or is about to */
   readonly #coming = new Set<Coming>()
   /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
@@ -54,7 +60,8 @@ export class EngineImageStore implements ImageStore {
   /** of the container that is being made */
   #copying = NOTHING
 
-  constructor(engine: ContainerEngine) {
+  constructor(engine: ContainerEngine, scratchDir: string) {
+    this.#scratchDir = scratchDir
     this.#engine = engine
     this.copiesLayers = engine.info.copiesLayers
     this.#keepsCopy = engine.info.name === 'podman' && engine.info.rootless
@@ -104,24 +111,61 @@ export class EngineImageStore implements ImageStore {
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
-    const { unpackedBytes } = content
     const key = image.config.sha256
-    const coming = { unpackedBytes, sentBytes: 0, files: 0 }
-    const { copiesLayers } = this
-    let files = 0
-    const admit = async (): Promise<void> => await this.#admit()
-    const layer: ImageContent['layer'] = async function* (part, i, watch) {
+    const dir = await mkdtemp(join(this.#scratchDir, 'image-'))
+    const coming = { unpackedBytes: content.unpackedBytes, sentBytes: 0, files: 0 }
+    const ended = new AbortController()
+    let turn: Promise<() => void> | undefined
+    const takeTurn = async (): Promise<void> => {
+      await (turn ??= this.#takeTurn(content.from, key, AbortSignal.any([signal, ended.signal])))
+    }
+    this.#coming.add(coming)
+    try {
+      let layers: AsyncIterable<EngineLayer> | Iterable<EngineLayer>
+      if (content.isTrusted) layers = originalLayers(image, content)
+      else {
+        const files = await this.#download(image, content, dir, signal)
+        await takeTurn()
+        const { path, size, diffId, entries } = await flattenImage(files, content, dir, signal)
+        coming.files = entries
+        layers = [{ size, diffId, data: readLazily(path) }]
+      }
+      await this.#import(image, content.config, this.#admitted(layers, coming, takeTurn), signal)
+      this.#sizes.set(key, { bytes: content.unpackedBytes(), files: coming.files })
+    } catch (error) {
+      if (error instanceof IsThere) return
       signal.throwIfAborted()
-      const data = content.layer(part, i, {
-        ...watch,
-        onRead: read => {
-          files += read.names.count
-          // the next layer begins with all that came so far
-          coming.files += read.names.count + (copiesLayers ? files : 0)
-          watch?.onRead?.(read)
-        }
-      })
-      // an engine writes it down as it comes, and not always on the disk of the node
+      throw error
+    } finally {
+      this.#coming.delete(coming)
+      // an engine may fail while its archive waits for the turn
+      ended.abort()
+      const endTurn = await turn?.catch(() => undefined)
+      endTurn?.()
+      await removeTree(dir)
+    }
+  }
+
+  /** Saves all layers, verified, before any is unpacked. Returns their paths. */
+  async #download(image: Image, content: ImageContent, dir: string, signal: AbortSignal): Promise<string[]> {
+    const files: string[] = []
+    for (const [i, part] of image.layers.entries()) {
+      const file = join(dir, String(i))
+      await writeFile(file, content.layer(part, i), { signal })
+      await this.#admit()
+      files.push(file)
+    }
+    return files
+  }
+
+  /** Checks the engine's disk, which need not be the node's, while the engine spools the layers to it. */
+  async *#admitted(
+    layers: AsyncIterable<EngineLayer> | Iterable<EngineLayer>,
+    coming: Coming,
+    beforeEnd: () => Promise<void>
+  ): AsyncGenerator<EngineLayer> {
+    const admit = async (): Promise<void> => await this.#admit()
+    const checked = async function* ({ data }: EngineLayer): AsyncGenerator<Uint8Array> {
       let unchecked = 0
       for await (const bytes of data) {
         yield bytes
@@ -133,46 +177,35 @@ export class EngineImageStore implements ImageStore {
       }
       await admit()
     }
-    this.#coming.add(coming)
-    const layers: string[] = []
-    const broken = new AbortController()
-    let turn: Promise<() => void> | undefined
-    const takeTurn = async (): Promise<void> => {
-      await (turn = this.#takeTurn(content.from, key, broken.signal))
-    }
-    const known = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
-    const { stream, done } = packFiles(engineArchive(image, known, { ...content, layer }, layers, takeTurn))
-    // it counts until the engine has answered: Podman copies a broken archive too
-    const answer = this.#send(stream as unknown as AsyncIterable<Uint8Array>).finally(() => this.#coming.delete(coming))
-    broken.signal.addEventListener('abort', () => stream.destroy(), { once: true })
-    // The engine reads an archive to its end before it loads anything, so a broken one is never loaded.
-    done.catch((error: unknown) => broken.abort(error))
-    const cancel = (): void => broken.abort(signal.reason)
+    for await (const layer of layers) yield { ...layer, data: checked(layer) }
+    await beforeEnd()
+  }
+
+  /** An engine loads nothing of a truncated archive, and cannot be stopped once it has a whole one. */
+  async #import(
+    image: Image,
+    config: Uint8Array,
+    layers: AsyncIterable<EngineLayer>,
+    signal: AbortSignal
+  ): Promise<void> {
+    signal.throwIfAborted()
+    const key = image.config.sha256
+    const target = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
+    const { stream, done } = packFiles(engineArchive(image, target, config, layers))
+    const answer = this.#send(stream as unknown as AsyncIterable<Uint8Array>)
+    const cancel = (): void => stream.destroy()
     signal.addEventListener('abort', cancel, { once: true })
-    // Once it has all of it, it unpacks that to the end, even where nothing waits for the answer.
-    done.then(
-      () => signal.removeEventListener('abort', cancel),
-      () => undefined
-    )
+    const packed = done.finally(() => signal.removeEventListener('abort', cancel))
+    let isWhole = false
     try {
-      await Promise.all([done, answer])
-      this.#sizes.set(key, { bytes: unpackedBytes(), files })
+      await Promise.all([packed.then(() => (isWhole = true)), answer])
     } catch (error) {
-      stream.destroy()
-      if (broken.signal.reason instanceof IsThere) return
-      const wasSent = layers.length > image.layers.length
-      // a recall at the last moment may have left the archive whole
-      if (wasSent) await answer.catch(() => undefined)
-      if (wasSent && this.#engine.info.name === 'podman') await this.#removeLayers(layers)
-      // Docker may keep one that it could not unpack; the first error says more than one of this
-      else if (wasSent) await this.remove(key).catch(() => undefined)
-      signal.throwIfAborted()
-      throw broken.signal.aborted ? broken.signal.reason : error
-    } finally {
-      // an engine may fail while its archive waits for the turn
-      broken.abort()
-      const endTurn = await turn?.catch(() => undefined)
-      endTurn?.()
+      cancel()
+      // the disk space stays reserved until then: Podman copies a truncated archive too
+      await answer.catch(() => undefined)
+      // Docker may keep an image that it could not unpack
+      if (isWhole) await this.remove(key).catch(() => undefined)
+      throw error
     }
   }
 
@@ -216,30 +249,6 @@ export class EngineImageStore implements ImageStore {
       this.#unpacking.delete(key)
       end()
     }
-  }
-
-  /**
-   * Where Podman cannot unpack a layer it keeps those below for ever, and no list shows them. They go only with an
-   * image that has them, so one is made of as many as it has. Their number is found by halves: a try for each layer
-   * would take Podman minutes.
-   */
-  async #removeLayers(layers: readonly string[]): Promise<void> {
-    const { api, info } = this.#engine
-    const made: string[] = []
-    for (let [has, lacks] = [0, layers.length]; lacks - has > 1;) {
-      const [key, count] = [randomUUID(), Math.floor((has + lacks) / 2)]
-      const { stream } = packFiles(archiveOfKnown(`${REPOSITORY}:${key}`, info.architecture, layers.slice(0, count)))
-      try {
-        await readReply(await api.loadImage(stream as unknown as NodeJS.ReadableStream, { quiet: true }))
-        made.push(key)
-        has = count
-      } catch (error) {
-        if (engineIsGone(error)) return
-        lacks = count
-      }
-    }
-    // only now: a try that fails could leave again what has gone before it. The quota finds one that stays
-    for (const key of made) await this.remove(key).catch(() => undefined)
   }
 
   /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
@@ -315,4 +324,9 @@ async function readReply(reply: NodeJS.ReadableStream): Promise<void> {
   const text = (await buffer(reply as Readable)).toString('utf8')
   const error = /"(?:error"\s*:\s*"|(?=Error unpacking image))((?:[^"\\]|\\.)*)"/.exec(text)?.[1]
   if (error !== undefined) throw new NightshiftError('NS_E_IMAGE', `the engine rejected it: ${error.slice(0, 500)}`)
+}
+
+/** Opens the file at the first read, so an import that fails earlier leaks no descriptor. */
+async function* readLazily(path: string): AsyncGenerator<Uint8Array> {
+  yield* createReadStream(path) as AsyncIterable<Uint8Array>
 }

@@ -90,12 +90,8 @@ export class FolderImageStore implements ImageStore {
     }
   }
 
-  async #make(
-    image: Image,
-    { config, layer, from, sender }: ImageContent,
-    layers: readonly string[],
-    signal: AbortSignal
-  ): Promise<void> {
+  async #make(image: Image, content: ImageContent, layers: readonly string[], signal: AbortSignal): Promise<void> {
+    const { layer, from, sender } = content
     const given = [...this.#listed.values()].filter(kept => kept.from === sender)
     let names = 0
     for (const [i, id] of layers.entries()) {
@@ -103,12 +99,12 @@ export class FolderImageStore implements ImageStore {
       if (part === undefined)
         throw new NightshiftError('NS_E_IMAGE', 'the image has fewer layers than its config names')
       const dir = join(this.#layers, id)
-      if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, from, signal)
+      if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, content, signal)
       // it may be here for others: who can send it has it, and who only knows its hash has no right to it
       else if (!given.some(kept => kept.layers.has(id))) for await (const _ of layer(part, i)) signal.throwIfAborted()
       checkNames(names)
     }
-    await this.#inTurn(from, signal, async () => await this.#build(image, sender, config, layers, signal))
+    await this.#inTurn(from, signal, async () => await this.#build(image, content, layers, signal))
   }
 
   /**
@@ -128,8 +124,7 @@ export class FolderImageStore implements ImageStore {
 
   async #build(
     image: Image,
-    from: string,
-    config: Uint8Array,
+    { sender: from, config, chargeInode }: ImageContent,
     layers: readonly string[],
     signal: AbortSignal
   ): Promise<void> {
@@ -140,7 +135,7 @@ export class FolderImageStore implements ImageStore {
     try {
       await removeTree(building)
       await passableFolder(building)
-      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, signal)
+      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, chargeInode, signal)
       for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
         const file = join(building, 'root', path)
         // the image's own one may be a link, and its content is shared with other images
@@ -169,10 +164,11 @@ export class FolderImageStore implements ImageStore {
     root: string,
     layers: readonly string[],
     volumes: readonly string[],
+    chargeInode: () => void,
     signal: AbortSignal
   ): Promise<number> {
     return await withNameMemory(signal, async (keep, until) => {
-      const tree = new ImageTree(keep)
+      const tree = new ImageTree(keep, chargeInode)
       let bytes = 0
       for (const id of layers) {
         const dir = join(this.#layers, id)
@@ -229,14 +225,19 @@ export class FolderImageStore implements ImageStore {
    * A layer is unpacked only after all of it has been checked, and once for all images that come with it.
    * @returns how many names were unpacked
    */
-  async #unpack(data: AsyncIterable<Uint8Array>, dir: string, from: string, signal: AbortSignal): Promise<number> {
+  async #unpack(
+    data: AsyncIterable<Uint8Array>,
+    dir: string,
+    { from, chargeInode }: ImageContent,
+    signal: AbortSignal
+  ): Promise<number> {
     const packed = join(this.#layers, `${randomUUID()}.packed`)
     try {
       await pipeline(Readable.from(data), createWriteStream(packed, { mode: 0o600 }), { signal })
       return await this.#inTurn(from, signal, async () => {
         while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
         if (hasLayer(dir)) return 0
-        const unpacked = unpackLayer(packed, dir, signal)
+        const unpacked = unpackLayer(packed, dir, signal, { chargeInode })
         const ended = unpacked.catch(() => undefined).finally(() => this.#unpacking.delete(dir))
         this.#unpacking.set(dir, ended)
         return (await unpacked).entries.length

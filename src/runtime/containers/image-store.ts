@@ -1,4 +1,3 @@
-import type { LayerWatch } from '../images/layers.ts'
 import type { KeepName } from '../images/name-memory.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
@@ -36,11 +35,15 @@ export interface ImageContent {
   readonly from: string
   /** the coordinator there that gives it */
   readonly sender: string
+  /** whether it comes with a job of this machine's owner */
+  readonly isTrusted: boolean
   readonly config: Uint8Array
   readonly diffIds: readonly string[]
-  readonly layer: (part: ImagePart, index: number, watch?: LayerWatch) => AsyncIterable<Uint8Array>
+  readonly layer: (part: ImagePart, index: number) => AsyncIterable<Uint8Array>
   /** what the layers that were read take when they are unpacked, bytes */
   readonly unpackedBytes: () => number
+  /** counts one file or directory towards the size limit; throws NS_E_TOO_LARGE past it */
+  readonly chargeInode: () => void
   /** for names that stay in memory while it comes */
   readonly keep: KeepName
 }

@@ -18,6 +18,8 @@ import { diskFull, type Failure, TaskFailure } from '../failures.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 
+/** Disk space of a file or directory beside its content. */
+const INODE_BYTES = 4096
 const MOST_CONFIRMED = 1000
 /** Images that are kept, however small: the settings of each are in memory, and all are looked at when one comes. */
 const MOST_KEPT = 256
@@ -29,7 +31,7 @@ const UNUSED_MS = 60_000
 const DISK_MS = 50
 
 type PartSource = NonNullable<TaskIo['imagePart']>
-type Origin = Pick<ImageContent, 'from' | 'sender'>
+type Origin = Pick<ImageContent, 'from' | 'sender' | 'isTrusted'>
 
 interface ImageOptions {
   readonly store: ImageStore
@@ -106,7 +108,8 @@ export class TaskImages {
     source: PartSource | undefined,
     signal: AbortSignal,
     from = '',
-    sender = from
+    sender = from,
+    isTrusted = false
   ): Promise<ReadyImage> {
     const refusal = sizeRefusal(image, this.#rules) ?? (await this.#nameRefusal(image, signal))
     if (refusal !== undefined) throw new TaskFailure(refusal)
@@ -117,7 +120,7 @@ export class TaskImages {
       // it may be here for others: who can send its config has it, and who only knows its hash has no right to it
       if (here !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
         wholePart(image.config, await readAll(await source(image.config, signal)))
-      const found = here ?? (await this.#shared(image, source, signal, { from, sender }))
+      const found = here ?? (await this.#shared(image, source, signal, { from, sender, isTrusted }))
       this.#given.add(sender, key)
       this.#ready.set(key, found)
       this.#lastUsed.set(key, Date.now())
@@ -210,7 +213,7 @@ export class TaskImages {
     image: Image,
     source: PartSource | undefined,
     signal: AbortSignal,
-    { from, sender }: Origin,
+    { from, sender, isTrusted }: Origin,
     keep: KeepName
   ): Promise<ReadyImage> {
     await this.#rates.admit(from, Math.min(image.config.size, MAX_DOCUMENT_BYTES), signal)
@@ -231,20 +234,25 @@ export class TaskImages {
       this.#log(`${percent} % of the image ${image.reference} are here`)
     )
     const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
-    const { copiesLayers = false } = this.#store
+    const charge = (bytes: number): void => {
+      allowance.bytes -= bytes
+      if (allowance.bytes < 0) throw tooLarge()
+    }
+    const chargeInode = (): void => charge(INODE_BYTES)
+    // an untrusted image becomes a single layer
+    const copiesLayers = isTrusted && this.#store.copiesLayers === true
     let copied = 0
     const inTurn = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> => this.#inTurn(from, data, signal)
-    const layer: ImageContent['layer'] = async function* (part, index, watch) {
+    const layer: ImageContent['layer'] = async function* (part, index) {
       const data = inTurn(progress.count(await fetch(part, signal)))
-      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance, watch)
+      yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance)
       if (!copiesLayers) return
       // the next layer begins with all that came so far, however small it is
       const copy = unpackedBytes() - copied
       copied += copy
-      allowance.bytes -= copy
-      if (allowance.bytes < 0) throw tooLarge()
+      charge(copy)
     }
-    const content = { from, sender, config: bytes, diffIds, layer, unpackedBytes, keep }
+    const content = { from, sender, isTrusted, chargeInode, config: bytes, diffIds, layer, unpackedBytes, keep }
     await this.#whileRoom(signal, async signal => await this.#store.load(image, content, signal))
     const found = await this.#store.find(image.config.sha256)
     if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it was loaded, and is not there')

@@ -107,7 +107,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   const hosts = join(scratchDir, 'hosts')
   await writeFile(hosts, NETWORK_FILES['etc/hosts'])
   await chmod(hosts, 0o644)
-  const store = new EngineImageStore(engine)
+  const store = new EngineImageStore(engine, scratchDir)
   return {
     engine,
     store,

@@ -46,13 +46,15 @@ const NAME_BYTES = 12
 export class ImageTree {
   readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
   readonly #keep: KeepName | undefined
+  readonly #chargeInode: (() => void) | undefined
   #folders = 0
   #names = 0
   #characters = 0
   #steps = 0
 
   /** @param keep told of its folders, of which a few names can make many */
-  constructor(keep?: KeepName) {
+  constructor(keep?: KeepName, chargeInode?: () => void) {
+    this.#chargeInode = chargeInode
     this.#keep = keep
   }
 
@@ -113,6 +115,21 @@ export class ImageTree {
     return await buildFolder(this.#root, dir, 0, signal)
   }
 
+  /** The target of the symlink at `path`, if there is one. */
+  readlink(path: string): string | undefined {
+    const node = this.#find(path)
+    return node?.kind === 'link' ? node.to : undefined
+  }
+
+  /** Every path, parents first, except names that would be whiteouts in a layer. Hard links share one node. */
+  *entries(directory = this.#root, prefix = ''): Generator<readonly [string, Node]> {
+    for (const [name, node] of directory.children) {
+      if (name.startsWith('.wh.')) continue
+      yield [prefix + name, node]
+      if (node.kind === 'folder') yield* this.entries(node, `${prefix}${name}/`)
+    }
+  }
+
   #folder(mode: number): Folder {
     if (++this.#folders > MOST_FOLDERS)
       throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_FOLDERS} folders`)
@@ -161,6 +178,8 @@ export class ImageTree {
       }
       if (next?.kind !== 'folder') {
         if (!make) return undefined
+        // an implicit directory has no entry that was charged
+        this.#chargeInode?.()
         next = this.#folder(0o755)
         at.children.set(name, next)
       }

@@ -1,35 +1,17 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { Readable, Writable } from 'node:stream'
+import { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ImagePart } from '../../model/machine.ts'
 import { countStreamMemory } from './name-memory.ts'
-import type { OnEntry } from './tar-entries.ts'
-import { TarNames } from './tar-names.ts'
-
-/** What a file or folder takes on most disks beside its content. */
-const NAME_BYTES = 4096
 
 /** Room that is left for the unpacked layers of one image. */
 interface Allowance {
   bytes: number
   /** ends the unpacking at once: one small piece of a layer can become gigabytes */
   readonly signal?: AbortSignal
-}
-
-interface LayerFacts {
-  /** of its tar */
-  readonly bytes: number
-  readonly names: Pick<TarNames, 'count' | 'hasDevices' | 'sbinLinks'>
-}
-
-/** Who looks at a layer that passes. What they throw ends it. */
-export interface LayerWatch {
-  readonly onEntry?: OnEntry
-  /** told what the layer has, once it is checked */
-  readonly onRead?: (read: LayerFacts) => void
 }
 
 /**
@@ -41,11 +23,10 @@ export async function* verifiedLayer(
   part: ImagePart,
   diffId: string,
   data: AsyncIterable<Uint8Array>,
-  allowance: Allowance,
-  { onEntry, onRead }: LayerWatch = {}
+  allowance: Allowance
 ): AsyncGenerator<Uint8Array> {
   const packed = createHash('sha256')
-  const unpacking = new Unpacking(diffId, allowance, onEntry)
+  const unpacking = new Unpacking(diffId, allowance)
   let size = 0
   let last: Uint8Array | undefined
   try {
@@ -67,31 +48,11 @@ export async function* verifiedLayer(
   } finally {
     unpacking.destroy()
   }
-  onRead?.(unpacking)
   if (last !== undefined) yield last
-}
-
-/** The tar of a layer, with empty files in the place of its devices and pipes. */
-export async function* withoutDevices(layer: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  const packed = Readable.from(layer, { objectMode: false })
-  const names = new TarNames()
-  try {
-    await once(packed, 'readable')
-    const head = (packed.read() as Buffer | null) ?? Buffer.alloc(0)
-    packed.unshift(head)
-    const inflate = decompressor(head)
-    // an error ends both streams, and so the loop
-    if (inflate !== undefined) pipeline(packed, inflate).catch(() => undefined)
-    for await (const bytes of inflate ?? packed) yield names.add(bytes as Buffer)
-  } finally {
-    packed.destroy()
-  }
 }
 
 /** Unpacks a layer to count and hash its content, without keeping it. */
 class Unpacking {
-  readonly names: TarNames
-  bytes = 0
   readonly #diffId: string
   readonly #allowance: Allowance
   readonly #hash = createHash('sha256')
@@ -99,8 +60,7 @@ class Unpacking {
   #done: Promise<void> | undefined
   #error: Error | undefined
 
-  constructor(diffId: string, allowance: Allowance, onEntry: OnEntry | undefined) {
-    this.names = new TarNames(onEntry)
+  constructor(diffId: string, allowance: Allowance) {
     this.#diffId = diffId
     this.#allowance = allowance
   }
@@ -120,7 +80,6 @@ class Unpacking {
     if (this.#error !== undefined) throw this.#error
     // an engine would unpack the rest uncounted
     requireAllRead(this.#input, packedBytes)
-    this.names.end()
     if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
       throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
   }
@@ -134,15 +93,9 @@ class Unpacking {
     const count = new Writable({
       write: (bytes: Uint8Array, _, next) => {
         this.#hash.update(bytes)
-        this.bytes += bytes.byteLength
-        const before = this.names.count
-        try {
-          this.#allowance.signal?.throwIfAborted()
-          this.names.add(bytes)
-        } catch (error) {
-          return next(error as Error)
-        }
-        this.#allowance.bytes -= bytes.byteLength + (this.names.count - before) * NAME_BYTES
+        const { signal } = this.#allowance
+        if (signal?.aborted === true) return next(signal.reason as Error)
+        this.#allowance.bytes -= bytes.byteLength
         next(this.#allowance.bytes < 0 ? tooLarge() : null)
       }
     })

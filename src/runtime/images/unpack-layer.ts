@@ -9,7 +9,6 @@ import { tarReader } from '../../fs/tar-reader.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
 import { type KeepName, withNameMemory } from './name-memory.ts'
-import { MOST_ENTRIES } from './tar-names.ts'
 
 /**
  * One entry of a layer. Contents are in files named by numbers, so that nothing a layer says is ever a path of this
@@ -29,6 +28,14 @@ export interface UnpackedLayer {
   readonly bytes: number
 }
 
+export interface UnpackOptions {
+  /** called for each entry before it is written; throws to stop */
+  readonly chargeInode?: () => void
+  /** the permissions to keep */
+  readonly modeOf?: (mode: number, uid: number) => number
+}
+
+const MAX_ENTRIES = 1_000_000
 /** All names and links of a layer together: they are held in memory. */
 const MOST_NAME_BYTES = 128 * 1024 * 1024
 const PATH_BYTES = 4096
@@ -65,7 +72,7 @@ export async function readLayer(dir: string, keep: KeepName): Promise<UnpackedLa
   return { entries, bytes }
 }
 
-function charactersOf(entry: LayerEntry): number {
+export function charactersOf(entry: LayerEntry): number {
   return entry.path.length + (entry.kind === 'link' ? entry.to : entry.kind === 'same' ? entry.as : '').length
 }
 
@@ -84,15 +91,26 @@ export function contentFile(dir: string, content: number): string {
  * Unpacks a verified layer into a folder. Devices and pipes are left out.
  * @throws NS_E_IMAGE for names that lead out of the image, or without end
  */
-export async function unpackLayer(packed: string, dir: string, signal: AbortSignal): Promise<UnpackedLayer> {
-  return await withNameMemory(signal, async (keep, until) => await unpack(packed, dir, keep, until))
+export async function unpackLayer(
+  packed: string,
+  dir: string,
+  signal: AbortSignal,
+  options: UnpackOptions = {}
+): Promise<UnpackedLayer> {
+  return await withNameMemory(signal, async (keep, until) => await unpack(packed, dir, keep, until, options))
 }
 
-async function unpack(packed: string, dir: string, keep: KeepName, signal: AbortSignal): Promise<UnpackedLayer> {
+async function unpack(
+  packed: string,
+  dir: string,
+  keep: KeepName,
+  signal: AbortSignal,
+  options: UnpackOptions
+): Promise<UnpackedLayer> {
   const building = `${dir}.new`
   await removeFolder(building)
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
-  const reader = new LayerReader(building, keep)
+  const reader = new LayerReader(building, keep, options)
   try {
     const inflate = decompressor(await headOf(packed))
     const tar = tarReader()
@@ -145,6 +163,8 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
     readonly name: string
     readonly type?: string | null
     readonly mode?: number
+    readonly uid?: number
+    readonly pax?: object | null
     readonly mtime?: Date
     readonly size?: number
     readonly linkname?: string | null
@@ -155,6 +175,7 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
 class LayerReader {
   readonly #dir: string
   readonly #keep: KeepName
+  readonly #options: UnpackOptions
   readonly entries: LayerEntry[] = []
   /** on the disk; from the start those of its three folders and its index */
   bytes = 4 * ENTRY_BYTES
@@ -164,7 +185,8 @@ class LayerReader {
   #since = 0
   #expected = 0
 
-  constructor(dir: string, keep: KeepName) {
+  constructor(dir: string, keep: KeepName, options: UnpackOptions) {
+    this.#options = options
     this.#dir = dir
     this.#keep = keep
   }
@@ -180,13 +202,19 @@ class LayerReader {
     const { header } = entry
     this.#since = 0
     this.#expected = header.size ?? 0
-    if (this.entries.length >= MOST_ENTRIES) throw malformed(`has more than ${MOST_ENTRIES} files`)
+    if (this.entries.length >= MAX_ENTRIES) throw malformed(`has more than ${MAX_ENTRIES} files`)
     // as it is kept: some characters take six times as much there
     const nameBytes = Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
     this.bytes += ENTRY_BYTES + nameBytes
     this.#nameBytes += nameBytes
     if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('has names without end')
     this.#keep(nameBytes)
+    this.#options.chargeInode?.()
+    // the reader would drop such a file, or return it without its holes
+    if (header.type === null || Object.keys(header.pax ?? {}).some(key => key.startsWith('GNU.sparse.')))
+      throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has a sparse file or an unknown entry type', {
+        remedy: 'pack the layer without "--sparse"'
+      })
     const path = safePath(header.name)
     const name = path.slice(path.lastIndexOf('/') + 1)
     const folder = path.slice(0, Math.max(0, path.length - name.length - 1))
@@ -203,12 +231,12 @@ class LayerReader {
   }
 
   async #read(entry: TarEntry, path: string): Promise<LayerEntry | undefined> {
-    const { type, mode = 0o755, linkname } = entry.header
+    const { type, linkname } = entry.header
     switch (type) {
       case 'directory':
-        return { kind: 'folder', path, mode: mode & MODE }
+        return { kind: 'folder', path, mode: this.#modeOf(entry) }
       case 'symlink':
-        if (!linkname) throw malformed('has a link that leads nowhere')
+        if (!linkname || linkname.includes('\0')) throw malformed('has a link that leads nowhere')
         if (Buffer.byteLength(linkname) > PATH_BYTES) throw malformed('has a link that is too long')
         return { kind: 'link', path, to: linkname }
       case 'link':
@@ -221,18 +249,22 @@ class LayerReader {
     }
   }
 
+  #modeOf({ header: { mode = MODE, uid = 0 } }: TarEntry): number {
+    return this.#options.modeOf?.(mode, uid) ?? mode & MODE
+  }
+
   async #store(entry: TarEntry): Promise<number> {
     const content = this.#contents++
     const path = contentFile(this.#dir, content)
     if (content % 1000 === 0) await mkdir(join(path, '..'), { mode: 0o711 })
-    const { mode = 0o644, mtime = new Date(0) } = entry.header
+    const { mtime = new Date(0) } = entry.header
     const file = await open(path, 'wx', 0o600)
     try {
       for await (const bytes of entry) {
         this.bytes += bytes.byteLength
         await file.appendFile(bytes)
       }
-      await file.chmod(mode & MODE)
+      await file.chmod(this.#modeOf(entry))
       await file.utimes(mtime, mtime)
     } finally {
       await file.close()
