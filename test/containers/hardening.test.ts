@@ -18,7 +18,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   let image: TestImage
   beforeAll(async () => {
     rig = await openRig()
-    image = makeImage([await busyboxLayer()])
+    image = makeImage([await busyboxLayer({ setuid: true })])
   })
   afterAll(async () => {
     await rig.close()

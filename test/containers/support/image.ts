@@ -134,14 +134,14 @@ async function* pieces(bytes: Uint8Array | undefined): AsyncGenerator<Uint8Array
   for (let at = 0; at < bytes.byteLength; at += 65_536) yield bytes.subarray(at, at + 65_536)
 }
 
-/** A small Linux with a shell; its su is set-uid root. */
-export async function busyboxLayer(): Promise<Buffer> {
+/** A small Linux with a shell. The setuid copy doubles its size. */
+export async function busyboxLayer({ setuid = false } = {}): Promise<Buffer> {
   const program = await readFile(BUSYBOX ?? '')
   return await tar([
     // a rootless Docker 20 closes the folders that a layer does not name
     ...['bin/', 'etc/', 'suid/'].map(name => ({ name, type: 'directory' as const })),
     { name: 'bin/busybox', content: program },
-    { name: 'suid/busybox', content: program, mode: 0o4755 },
+    ...(setuid ? [{ name: 'suid/busybox', content: program, mode: 0o4755 }] : []),
     ...APPLETS.map(name => ({ name: `bin/${name}`, type: 'symlink' as const, linkname: 'busybox' })),
     { name: 'etc/passwd', content: 'root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n', mode: 0o644 },
     { name: 'etc/shadow', content: 'secret of the image\n', mode: 0o600 }
