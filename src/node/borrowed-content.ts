@@ -8,7 +8,7 @@ import type { OpenBlobStore } from '../storage/blob-store.ts'
 import { privateFolder } from '../fs/private-folder.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
-import { hasOtherOwner, squattedEntry } from '../fs/ownership.ts'
+import { hasOtherOwner, tracePath } from '../fs/ownership.ts'
 import { fileBytes } from '../fs/read-file.ts'
 
 const READ_BYTES = 1024 * 1024
@@ -227,7 +227,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     const place = join(this.#options.dir, name)
     try {
       // in /tmp they can make a file of the same name, size and time once its owner has removed it
-      if (squattedEntry(place) !== undefined || hasOtherOwner(await stat(place)))
+      if (tracePath(place).entries.some(entry => hasOtherOwner(entry.info)))
         return `${path} can be changed by another user now`
       await access(place, constants.R_OK)
       const now = await stat(place, { bigint: true })

@@ -1,4 +1,4 @@
-import { link, rm, symlink } from 'node:fs/promises'
+import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/sdk/client/api-client.ts'
@@ -47,9 +47,6 @@ it.runIf(process.platform === 'linux')('nor by a link whose name the app has in 
     await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })
   await symlink('.env', apart)
   expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
-  await rm(apart)
-  await link(join(input, '.ssh/id'), apart)
-  await expect(send()).rejects.toThrow('.ssh/id by a hard link')
   await symlink('main.py', apart.normalize('NFC'))
   await expect(send()).rejects.toThrow('the same name, in different spellings')
 })

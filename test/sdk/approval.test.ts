@@ -14,7 +14,12 @@ const manifest = (secrets: readonly string[]) => ({
   platform: 'docker',
   platform_config: { network: 'egress', container: 'a/b:1', secrets }
 })
-const template = (budget: string) => ({ id: 'x', app: 'xy', config: { budget } })
+const template = (partitioner: string) => ({ id: 'x', app: 'xy', partitioner })
+
+async function engine(): Promise<string> {
+  const partitioner = { name: 'cut', version: '1.0', type: 'partitioner', platform: 'python-wasm' }
+  return await folder({ 'manifest.json': partitioner, 'app/main.py': '' })
+}
 
 let app: string
 let store: string
@@ -24,7 +29,11 @@ beforeEach(async () => {
   store = join(config, 'trusted-folders.json')
   vi.stubEnv('NIGHTSHIFT_CONFIG', config)
   vi.stubEnv(TRUSTED, '')
-  app = await folder({ 'manifest.json': manifest(['one']), 'template.json': template('5'), 'app/main.py': '' })
+  app = await folder({
+    'manifest.json': manifest(['one']),
+    'template.json': template(await engine()),
+    'app/main.py': ''
+  })
 })
 afterEach(() => vi.unstubAllEnvs())
 
@@ -41,11 +50,11 @@ it('prompts once for everything an app declares, and not again after a code edit
   expect(await countPrompts()).toBe(0)
 })
 
-it('prompts again for a new secret, another budget or a build step', async () => {
+it('prompts again for a new secret, another outside directory or a build step', async () => {
   await countPrompts()
   await writeFile(join(app, 'manifest.json'), JSON.stringify(manifest(['one', 'two'])))
   expect(await countPrompts()).toBe(1)
-  await writeFile(join(app, 'template.json'), JSON.stringify(template('500')))
+  await writeFile(join(app, 'template.json'), JSON.stringify(template(await engine())))
   expect(await countPrompts()).toBe(1)
   await expect(approveBuild(UNATTENDED, app, 'image')).rejects.toMatchObject(REFUSED)
 })

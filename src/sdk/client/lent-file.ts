@@ -7,7 +7,7 @@ import type { BlobRef } from '../../model/services.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { lentFolder } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
-import { hasOtherOwner, isRedirected, squattedEntry } from '../../fs/ownership.ts'
+import { hasOtherOwner, isRedirected, tracePath } from '../../fs/ownership.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
 /** Smaller files are sent: that takes no time. */
@@ -44,7 +44,7 @@ export async function placeFile(
     // they could change it unseen for later jobs with the same input, and keep all threads of the node waiting for it
     const info = await stat(place)
     const writableByOthers = info.mode & (info.gid === process.getgid?.() ? 0o002 : 0o022)
-    if (hasOtherOwner(info) || writableByOthers !== 0 || squattedEntry(place) !== undefined)
+    if (writableByOthers !== 0 || tracePath(place).entries.some(entry => hasOtherOwner(entry.info)))
       throw new Error('another user can change it')
     // as the coordinator will
     await (await openChecked(place)).close()
