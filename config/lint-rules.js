@@ -1,8 +1,8 @@
-/** Rules of this project that the linter does not have. */
+/** Project-specific lint rules. */
 
 const COLUMNS = 120
 
-/** The formatter breaks long lines of code, but not of comments. */
+/** The formatter wraps code, but not comments. */
 const commentWidth = {
   create: context => ({
     Program() {
@@ -11,22 +11,22 @@ const commentWidth = {
         for (let line = loc.start.line; line <= loc.end.line; line++) {
           const text = lines[line - 1]
           if (text.length > COLUMNS && !text.includes('://'))
-            context.report({ loc: { line, column: COLUMNS }, message: `a comment ends at ${COLUMNS} columns` })
+            context.report({ loc: { line, column: COLUMNS }, message: `comment exceeds ${COLUMNS} columns` })
         }
     }
   })
 }
 
-/** Encoded bytes and regular expressions have no place to break at. */
+/** Encoded bytes and regular expressions cannot be wrapped. */
 const UNBREAKABLE = /[\w+/]{100}|^\s*\/[^/*].*\/[a-z]*$/
 
-/** The formatter breaks no long texts either. */
+/** The formatter does not wrap string literals. */
 const lineWidth = {
   create: context => ({
     Program() {
       for (const [index, text] of context.sourceCode.lines.entries())
         if (text.length > COLUMNS && !UNBREAKABLE.test(text))
-          context.report({ loc: { line: index + 1, column: COLUMNS }, message: `a line ends at ${COLUMNS} columns` })
+          context.report({ loc: { line: index + 1, column: COLUMNS }, message: `line exceeds ${COLUMNS} columns` })
     }
   })
 }
@@ -34,7 +34,7 @@ const lineWidth = {
 const CLOCK = 'the core is sans-IO: take the clock and the random source as parameters'
 const READ_NOW = new Set(['Date.now', 'Math.random'])
 
-/** The core gets the time and its chance as parameters. */
+/** Keeps the cores deterministic: clock and randomness are injected. */
 const noClock = {
   create: context => ({
     NewExpression(node) {
@@ -47,10 +47,9 @@ const noClock = {
 }
 
 const OWN_MODULES = ['vi.hoisted(() => vi.resetModules())', 'afterAll(() => void vi.resetModules())']
-const SHARED_CLASSES =
-  'give this mock a factory: an automatic one changes the classes of Node or of a library for all later test files'
+const SHARED_CLASSES = 'give this mock a factory: automocking mutates Node or library classes for all later test files'
 
-/** Test files share the modules that they load. Without a reset, the order of the files decides if a mock holds. */
+/** Test files share a module cache. Without a reset, whether a mock applies depends on file order. */
 const ownModules = {
   create: context => ({
     MemberExpression(node) {

@@ -1,5 +1,5 @@
-// Joins the program and the packages it uses into a few files in dist/, of which each command loads only what it needs:
-// a start reads a dozen files instead of a thousand. What package.json names under "dependencies" stays outside.
+// Bundles the program and its packages into dist/, split so that a command loads a dozen files instead of a thousand.
+// The "dependencies" of package.json stay external.
 import { chmod, copyFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
@@ -11,21 +11,21 @@ import { writeNotices } from './notices.mjs'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
-/** Parts of engines that are installed only where they are wanted, see src/data/engines/parts.ts. */
+/** Optional engine dependencies, installed on demand. */
 const OPTIONAL = ['@duckdb/node-api', 'sharp']
 const { dependencies } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8'))
 const outside = [...Object.keys(dependencies), ...OPTIONAL]
 
-/** Packages for what this program never does: engines behind SSH, BuildKit, old character sets, temperatures. */
+/** Packages for unused features: Docker over SSH, BuildKit, legacy encodings, temperature sensors. */
 const UNUSED = [
   ...['ssh2', '@grpc/grpc-js', '@grpc/proto-loader', 'protobufjs'],
   ...['encoding', 'osx-temperature-sensor', 'macos-temperature-sensor']
 ]
 
 const PROGRAM = { 'cli/main': 'src/cli/main.ts', 'cli/code-cache': 'src/cli/code-cache.ts', index: 'src/index.ts' }
-/** What cli/main loads. It is CommonJS, for which V8's code cache can be used. */
+/** Loaded by cli/main. Built as CommonJS so that V8's code cache applies. */
 const COMMANDS = { 'cli/program': 'src/cli/program.ts' }
-/** Each runs in a sandbox, as a process, or beside what it measures: it shares no file with the program. */
+/** Standalone bundles for sandboxes, child processes and benchmarks. They share no file with the program. */
 const PROCESSES = {
   'blocks/params-process': 'src/data/blocks/params-process.ts',
   'engines/process/main': 'src/data/engines/process/main.ts',
@@ -40,7 +40,7 @@ const PROCESSES = {
   'hardware/speed-process': 'src/runtime/hardware/speed-process.ts'
 }
 
-/** Files that a node serves as they are. */
+/** Static files served by nodes. */
 const SERVED = /^(static|dashboard)[\\/]/
 
 const builds = [PROGRAM, COMMANDS, ...Object.entries(PROCESSES).map(([name, file]) => ({ [name]: file }))]
@@ -73,7 +73,7 @@ async function build(input) {
   const extension = input === COMMANDS ? 'cjs' : 'js'
   const { output } = await bundle.write({
     dir: dist,
-    // a process is started from its text alone
+    // A child process is started from a single source text.
     codeSplitting: input === PROGRAM || input === COMMANDS,
     ...(input === COMMANDS ? { format: 'cjs', strict: true, dynamicImportInCjs: false, comments: false } : {}),
     entryFileNames: `[name].${extension}`,
@@ -87,9 +87,11 @@ async function build(input) {
   return chunks
 }
 
-/** Node looks for a missing package in all folders above the program: in /tmp another user can bring it. */
+/**
+ * Rejects unresolved requires: Node searches all parent directories, so in /tmp another user could plant the package.
+ */
 function checkRequired({ fileName, code }) {
-  // libraries also quote such calls in their messages
+  // Skip calls that libraries quote in their messages.
   const call = fileName.endsWith('.cjs')
     ? /(?<![\w.'`[])require\("(?!node:|\.)([^"]+)"\)/g
     : /\b__require\("(?!node:)([^"]+)"\)/g
@@ -98,7 +100,7 @@ function checkRequired({ fileName, code }) {
       throw new Error(`${fileName} looks for the package ${name}: install it, or add it to UNUSED`)
 }
 
-/** Files that a coordinator serves as they are: the page that describes its API. */
+/** Copies Swagger UI, which the coordinator serves. */
 async function copyPages() {
   const to = join(dist, 'static/docs')
   await mkdir(to, { recursive: true })
@@ -106,7 +108,7 @@ async function copyPages() {
     await copyFile(join(root, 'node_modules/swagger-ui-dist', file), join(to, file))
 }
 
-/** Parts of earlier builds stay for a day: commands that run since then may still load them. */
+/** Keeps files of earlier builds for a day, because running commands may still load them. */
 async function removeOld(kept) {
   for (const entry of await readdir(dist, { recursive: true, withFileTypes: true })) {
     const path = join(entry.parentPath, entry.name)

@@ -1,4 +1,4 @@
-// Writes V8's code cache for the parts that commands and nodes load at their start. See src/cli/code-cache.ts.
+// Writes V8's code cache for the bundles loaded at startup. See src/cli/code-cache.ts.
 import { join, relative } from 'node:path'
 import { pathToFileURL } from 'node:url'
 

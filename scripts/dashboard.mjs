@@ -1,24 +1,24 @@
-// Builds the web page into dist/dashboard, unless that was done since its last change: every test run builds.
+// Builds the dashboard into dist/dashboard. Skipped when its sources are unchanged, because every test run builds.
 import { createHash } from 'node:crypto'
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { brotliCompress, constants, gzip } from 'node:zlib'
 
-/** What a build reads, apart from packages. */
+/** Build inputs, excluding packages. */
 const SOURCES = ['src/dashboard', 'src/model', 'package-lock.json', 'scripts/dashboard.mjs']
 
 /**
- * Returns the files of packages that are part of the page.
- * @param root the folder of the project
- * @param dist where the page goes, and beside it a note of what it was built from
+ * Returns the package files bundled into the dashboard.
+ * @param root the project directory
+ * @param dist receives the dashboard and the hash of its sources
  */
 export async function buildDashboard(root, dist) {
   const note = join(dist, 'dashboard.json')
   const hash = await hashOf(root)
   const last = await readFile(note, 'utf8').then(JSON.parse, () => undefined)
   if (last?.hash === hash) return last.packages.map(path => join(root, path))
-  // two packages of the size of this program: loaded only when they are needed
+  // Both packages are large, so they load lazily.
   const [{ build }, { default: react }] = await Promise.all([import('vite'), import('@vitejs/plugin-react')])
   const outDir = join(dist, 'dashboard.new')
   const { output } = await build({
@@ -48,7 +48,7 @@ async function hashOf(root) {
   return hash.digest('hex')
 }
 
-/** Nodes that run go on serving the page: what open pages may still load stays for a day. */
+/** Swaps in the new build under running nodes. Old assets stay for a day, because open tabs may still load them. */
 async function replace(served, built) {
   const assets = join(served, 'assets')
   await mkdir(assets, { recursive: true })
@@ -61,7 +61,7 @@ async function replace(served, built) {
       await rm(join(assets, name))
 }
 
-/** A node sends its files as they are, so they are compressed here. */
+/** Precompresses the assets, since nodes do not compress them on the fly. */
 async function compress(folder) {
   const best = { params: { [constants.BROTLI_PARAM_QUALITY]: 9 } }
   for (const name of await readdir(folder)) {

@@ -1,6 +1,6 @@
-// The demonstration: a local cluster of four workers, one of them a liar, runs two jobs.
-// With NIGHTSHIFT_DEMO_IMAGE, an archive of a Python image, every block runs in a container.
-// Exits 0 only if both results are right, the liar was caught and unpaid, and the ledger balances.
+// Runs two jobs on a local cluster of four workers, one of them malicious. If NIGHTSHIFT_DEMO_IMAGE names a Python
+// image archive, every block runs in a container. Exits 0 only if both results are correct, the malicious worker is
+// banned and unpaid, and the ledger balances.
 import { execFile, spawn } from 'node:child_process'
 import { createReadStream } from 'node:fs'
 import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
@@ -55,7 +55,7 @@ async function nightshift(...args) {
   return JSON.parse(text)
 }
 
-/** The folder of an example block, changed to run in a container where there is an image. */
+/** Returns an example block's directory, or a copy set to run in a container if an image is given. */
 async function example(name) {
   const source = join(root, 'examples', name)
   if (!image) return source
@@ -70,8 +70,7 @@ async function example(name) {
 }
 
 /**
- * 200,000 real flights within the USA (Bureau of Transportation Statistics): which share of them had less.
- * These few figures stand here in place of a data package of 42 MB.
+ * Quantiles of 200,000 US domestic flights (Bureau of Transportation Statistics), in place of a 42 MB data package.
  */
 const FLIGHTS = {
   share: [0, 0.01, 0.05, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 0.95, 0.98, 0.99, 0.999, 0.9999, 1],
@@ -80,7 +79,7 @@ const FLIGHTS = {
   minute: [0, 346, 390, 430, 525, 625, 725, 820, 925, 1025, 1122, 1229, 1291, 1350, 1376, 1433, 1439, 1439]
 }
 
-/** The sample: as many flights, drawn from those figures. They are the same in every run. */
+/** Generates a deterministic sample of flights from those quantiles. */
 async function sampleCsv() {
   const count = 200_000
   let seed = 1
@@ -101,7 +100,7 @@ async function sampleCsv() {
   return file
 }
 
-/** The right result of the analysis, computed here without the network. */
+/** Computes the expected profile locally. */
 async function expectedProfile(file) {
   const columns = []
   let rows = 0
@@ -160,17 +159,17 @@ async function analyseJob(file) {
     job.state === 'COMPLETED' && job.chunks.done === job.chunks.total,
     `all ${job.chunks.total} chunks done, for ${job.cost} BYC`
   )
-  check(profile.rows === expected.rows, `${profile.rows} rows found, ${expected.rows} counted without the network`)
+  check(profile.rows === expected.rows, `${profile.rows} rows found, ${expected.rows} counted locally`)
   check(
     profile.columns.every(
       (column, i) => column.numbers === expected.columns[i]?.numbers && close(column.sum, expected.columns[i].sum)
     ),
-    'counts and sums of every column are those computed without the network'
+    'counts and sums of every column match a local computation'
   )
 }
 
 async function renderJob() {
-  heading(`Job 2: render a picture tile by tile, with unchanged container blocks${image ? '' : ' run in python-wasm'}`)
+  heading(`Job 2: render an image tile by tile, with unchanged container blocks${image ? '' : ' run in python-wasm'}`)
   const out = join(dir, 'picture')
   const tiles = [0, 1, 2, 3]
   const job = await nightshift(
@@ -191,11 +190,11 @@ async function renderJob() {
   const picture = await readFile(join(out, 'picture.png'))
   const { width, height, pixels } = decodePng(picture)
   check(job.state === 'COMPLETED' && job.chunks.done === 16, `all ${job.chunks.total} tiles done, for ${job.cost} BYC`)
-  check(width === 384 && height === 384, `one picture of ${width} x ${height} pixels`)
-  check(pixelsAreRight(pixels, width), 'a sample of its pixels is what the formula gives')
+  check(width === 384 && height === 384, `one image of ${width} x ${height} pixels`)
+  check(pixelsAreRight(pixels, width), 'sampled pixels match the formula')
   const kept = join(process.cwd(), 'nightshift-demo.png')
   await writeFile(kept, picture)
-  console.log(`  the picture: ${kept}`)
+  console.log(`  image: ${kept}`)
 }
 
 /** Size and raw RGB of a PNG as the assembler writes it: one IDAT, filter 0. */
@@ -232,21 +231,21 @@ function colour(re, im) {
 }
 
 async function checkWorkersAndLedger(liar) {
-  heading('Who was caught, who earned what')
+  heading('Penalties and earnings')
   const { nodes } = await nightshift('node', 'list')
   for (const node of nodes) {
-    const who = node.peer === liar ? 'the liar' : 'honest  '
+    const who = node.peer === liar ? 'malicious' : 'honest   '
     console.log(
       `  ${node.peer.slice(-8)}  ${who}  earned ${node.earned.padEnd(12)} BYC  ` +
         (node.banned ? `BANNED after ${node.strikes} wrong results` : `${node.accepted} results accepted`)
     )
   }
   const caught = nodes.find(node => node.peer === liar)
-  check(caught?.banned === true && caught.strikes >= 2, 'the liar was struck and banned')
-  check(caught?.earned === '0', 'the liar earned nothing')
+  check(caught?.banned === true && caught.strikes >= 2, 'the malicious worker was banned')
+  check(caught?.earned === '0', 'the malicious worker earned nothing')
   check(
     nodes.filter(node => node.peer !== liar).every(node => node.strikes === 0 && Number(node.earned) > 0),
-    'every honest worker was paid, and none was struck'
+    'every honest worker was paid, and none got a strike'
   )
 
   heading('The ledger')
@@ -266,12 +265,12 @@ async function checkWorkersAndLedger(liar) {
 }
 
 async function demonstrate() {
-  heading('A cluster of four workers, one of them a liar')
+  heading('A cluster of four workers, one of them malicious')
   const status = await nightshift('cluster', 'up', '--workers', '4', '--liars', '1')
   for (const worker of status.workers)
-    console.log(`  worker ${worker.peerId.slice(-8)}${worker.behaviour === 'liar' ? '  (lies)' : ''}`)
+    console.log(`  worker ${worker.peerId.slice(-8)}${worker.behaviour === 'liar' ? '  (malicious)' : ''}`)
   if (image) {
-    heading('A Python image, given to the coordinator; it reaches the workers by its hash')
+    heading('Import a Python image, which workers fetch by hash')
     const stored = await nightshift('image', 'import', image, '--name', IMAGE_NAME)
     console.log(`  ${stored.name}  ${stored.id.slice(0, 19)}…  ${(stored.bytes / 1024 / 1024).toFixed(0)} MiB`)
     const { nodes } = await nightshift('node', 'list')
@@ -297,12 +296,12 @@ try {
   console.error(error.message)
 } finally {
   await run(process.execPath, [main, 'cluster', 'down'], { env }).catch(error =>
-    failures.push(`the cluster did not go down: ${error.message}`)
+    failures.push(`the cluster did not stop: ${error.message}`)
   )
   await rm(dir, { recursive: true, force: true })
 }
 console.log(
-  `\n${failures.length === 0 ? 'Everything is as it should be' : `${failures.length} things are wrong`}, ` +
+  `\n${failures.length === 0 ? 'All checks passed' : `${failures.length} checks failed`}, ` +
     `after ${((Date.now() - started) / 1000).toFixed(0)} s.`
 )
 process.exit(failures.length === 0 && !interrupted ? 0 : 1)

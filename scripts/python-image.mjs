@@ -1,5 +1,5 @@
-// Makes a container image with Python from Debian packages, as "docker save" would write it:
-// for the demo and the tests, on machines that reach no image registry.
+// Builds a Python image from Debian packages in "docker save" format, for the demo and tests on machines without
+// registry access.
 // Usage: node scripts/python-image.mjs FILE.tar
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -73,7 +73,7 @@ try {
   )
   const files = readdirSync(debs)
   if (!files.some(name => name.startsWith('python3_')))
-    throw new Error('the packages of Python could not be downloaded: run "apt-get update" first')
+    throw new Error('cannot download the Python packages: run "apt-get update" first')
   for (const name of files) execFileSync('dpkg-deb', ['-x', join(debs, name), root])
   for (const path of UNNEEDED) rmSync(join(root, path), { recursive: true, force: true })
   for (const name of ['sh', 'cat', 'ls'])

@@ -1,4 +1,4 @@
-// Writes the types of the client into one file, with what they take from packages: a release has none of those.
+// Bundles the client's type declarations, inlining those of packages that a release does not include.
 import { execFileSync } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { rollup } from 'rollup'

@@ -8,7 +8,7 @@ Generated from \`src/model/limits.ts\` by \`npm run docs\`. [codes.md](codes.md)
 
 - A **peer** is one node key. A **host** is an IPv4 address or an IPv6 /64, and a **subnet** an IPv4 address or an
   IPv6 /48. All peers behind one relay count as one host.
-- A peer is **untrusted** unless the node's owner named it, and **known** if the node has worked with it.
+- A peer is **untrusted** unless the node's owner allowlisted it, and **known** if the node has worked with it.
 - A **member** is any user of a coordinator except its owner.`
 
 const TABLE_HEAD = '| Limit | Value | Scope | Beyond it |\n|---|---|---|---|'

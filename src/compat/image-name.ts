@@ -1,6 +1,6 @@
 import { NightshiftError } from '../model/errors.ts'
 
-/** 7e27023 took the name from the archive when none was given. That was a security hole. */
+/** 7e27023 defaulted to the name in the archive, which let an archive replace any image. */
 export function requireImageName(name: string | undefined): string {
   if (name !== undefined) return name
   throw new NightshiftError(

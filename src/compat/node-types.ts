@@ -41,7 +41,7 @@ export interface ServedOptions
     Pick<ServedCoordinatorOptions, 'openingBalance' | 'adoptReceipts' | 'keepJobsDays' | 'remoteApi'> {
   /** of the HTTP API on loopback; default: a free one */
   readonly apiPort?: number
-  /** workers whose single result counts */
+  /** workers whose results are accepted without verification */
   readonly trusted?: readonly string[]
   /** @deprecated Must be loopback; see `remoteApi`. With it, damaged data gives a `quarantine` instead of an error. */
   readonly apiHost?: string

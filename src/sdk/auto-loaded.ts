@@ -8,7 +8,7 @@ export async function autoLoadedIn(directory: string): Promise<(path: string) =>
   const root = new RootedDir(directory)
   const isOfNightshift = await obeyedByNightshift(root.path)
   return async given => {
-    // A symlink may lead there under a plain name.
+    // A symlink with a harmless name may point to such a file.
     const located = root.confine(given, { trustsSymlinks: true })
     const paths = [given, relative(root.path, located)].map(anySpelling)
     return paths.some(isObeyed) || (await isOfNightshift(located))

@@ -7,13 +7,13 @@ import { findCoordinator, connectWorker } from './client/connect.ts'
 import { cacheFolder } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
-/** A link to the page of a node that runs here, or that this user has logged in to. */
+/** Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. */
 export async function pageLink({ data, isWorker = false }: { readonly data?: string; readonly isWorker?: boolean }) {
   const client = isWorker ? await connectWorker(data) : await findCoordinator(data)
   const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
     '/v1/auth/page_link'
   )
-  // a coordinator may be anybody's: its answer does not decide which page a browser opens
+  // Use only the fragment: an untrusted coordinator must not choose which site the browser opens.
   return { url: new URL(/#.*/.exec(url)?.[0] ?? '', client.pageUrl).href, expiresAt }
 }
 
@@ -22,7 +22,7 @@ const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {
   win32: ['cmd', '/c', 'start', '""']
 }
 
-/** Other users see the arguments of a process, so the browser gets a file that only this user can read. */
+/** Passes the URL through a private file, because other users can read process arguments. */
 export async function openInBrowser(url: string): Promise<boolean> {
   const folder = cacheFolder()
   await mkdir(folder, { recursive: true, mode: 0o700 })

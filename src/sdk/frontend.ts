@@ -1,11 +1,11 @@
 import type { UploadCounter } from './client/uploads.ts'
 
 export interface TransferCounter extends UploadCounter {
-  /** takes over a count that is kept elsewhere */
+  /** sets the progress to an absolute value */
   readonly set: (bytes: number, total?: number) => void
 }
 
-/** How the SDK reaches its user. The CLI has a terminal for that; a program has `UNATTENDED`. */
+/** The SDK's user interface: a terminal in the CLI, `UNATTENDED` in programs. */
 export interface Frontend {
   readonly say: (text: string) => void
   readonly warn: (text: string) => void

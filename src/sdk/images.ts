@@ -15,9 +15,9 @@ type PullLine =
   | { readonly image: ImageView }
   | { readonly error: { readonly code: ErrorCode; readonly message: string; readonly remedy?: string } }
 
-/** Ways to get an image to a coordinator. */
+/** Operations that pull, build and upload images. */
 export function imageTools(frontend: Frontend) {
-  /** Lets the coordinator fetch an image, and shows the progress. */
+  /** Has the coordinator pull an image, and reports progress. */
   async function pullImage(
     client: ApiClient,
     name: string,
@@ -42,25 +42,25 @@ export function imageTools(frontend: Frontend) {
   }
 
   /**
-   * Makes an image from its recipe, and says what that takes.
-   * @throws NS_E_ISOLATION when the user does not trust its folder
+   * Builds an image from its recipe, and reports progress.
+   * @throws NS_E_ISOLATION if the user does not approve the recipe's directory
    */
   async function makeImage(name: string, recipe: Recipe, signal: AbortSignal): Promise<BuiltImage> {
-    // such a folder is listed even to see whether the image is made, and an untrusted one may be unbounded
+    // Even the cache lookup walks a model directory, and an untrusted one may be unbounded.
     if (recipe.models.some(({ folder }) => folder !== undefined)) await approveBuild(frontend, recipe.dir, 'image')
     const steps = frontend.steps()
     const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
     try {
       return await builder.build(recipe, async () => {
         await approveBuild(frontend, recipe.dir, 'image')
-        frontend.say(`making the image ${name}, once`)
+        frontend.say(`building the image ${name}, once`)
       })
     } finally {
       steps.done()
     }
   }
 
-  /** Makes the image and gives it to the coordinator, if it does not have just that one. */
+  /** Builds the image and uploads it, unless the coordinator has the same digest under this name. */
   async function bringImage(client: ApiClient, name: string, recipe: Recipe, signal: AbortSignal): Promise<void> {
     const image = await makeImage(name, recipe, signal)
     const full = formatReference(parseReference(name))
@@ -68,7 +68,7 @@ export function imageTools(frontend: Frontend) {
     if (images.some(there => there.name === full && there.id === `sha256:${image.id}`)) return
     // Cached layers needed no approval, but they may be private, and the name may be another image's.
     await approveBuild(frontend, recipe.dir, 'image')
-    await frontend.transfer(`giving the image ${name} to the coordinator`, image.bytes, async counter => {
+    await frontend.transfer(`uploading the image ${name} to the coordinator`, image.bytes, async counter => {
       await client.putStream(
         `/v1/dev/images?name=${encodeURIComponent(full)}`,
         counter.count(image.archive(full, signal))
@@ -99,19 +99,19 @@ export function imageTools(frontend: Frontend) {
 }
 
 /**
- * The recipe of the image that a block's folder names; undefined when the image comes from elsewhere. An engine in the
- * folder of an app may name the app's.
+ * Returns the recipe of a block's image, or undefined if the image is not built locally. An engine inside an app's
+ * directory may use the app's recipe.
  */
 export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
   if (container?.startsWith(OWN) !== true) return undefined
   const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
   if (recipe !== undefined) return recipe
-  throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but nothing to make it from`, {
+  throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but has no recipe for it`, {
     remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`
   })
 }
 
-/** Only under the app's own name for it: an untrusted block, unpacked there, could take the name of any other image. */
+/** Requires the app's own image name, or an untrusted block unpacked there could replace any other image. */
 async function recipeOfApp(dir: string, container: string): Promise<Recipe | undefined> {
   const app = await readBlock(dir).catch(() => undefined)
   return app?.block.manifest.platform_config.container === container ? await readRecipe(dir) : undefined

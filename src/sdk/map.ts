@@ -16,7 +16,7 @@ export interface MapRequest extends MapParameters {
   readonly signal?: AbortSignal
   /** gets each result in input order, instead of `MapSummary.results` */
   readonly onResult?: (result: MapResult) => Promise<void> | void
-  /** told why no command can run, and called without a reason when that is over */
+  /** called with the reason when no command can run, and with undefined when work resumes */
   readonly onWaiting?: (reason: string | undefined) => void
 }
 

@@ -31,13 +31,13 @@ export async function pushFolder(
     frontend.say('pushed without a test: jobs will show whether its results are as deterministic as it says')
   const mode = options.force === true ? 'replace' : true
   const pushed = await withPushedEngines(frontend, client, folder, mode, options)
-  // its user has seen the name of the folder, but perhaps not the one in the manifest
+  // The user has seen the directory name, but perhaps not the name in the manifest.
   if (!showsName(typedPath, folder.block.manifest.name))
     await requireApproval(frontend, pushed.dir, async () => await blockReplacement(client, pushed))
   return { ...(await pushBlock(client, pushed, mode)), templateId: folder.template?.id }
 }
 
-/** Engines in folders beside the template are pushed too, and the template then names their tags. */
+/** Pushes the engine directories that the template refers to, and replaces those references with tags. */
 async function withPushedEngines(
   frontend: Frontend,
   client: Nightshift,

@@ -15,11 +15,11 @@ import { apply } from './netting.ts'
 export const loadBank = async (state: CoordinatorState, store: Store): Promise<Bank> =>
   new Bank(state, await loadBooks(store))
 
-/** Keeps a coordinator's books in step with its workers. */
+/** Keeps a coordinator's bank and netting records in sync with its workers. */
 export class Bank implements CoordinatorExtension {
   readonly books: Books
   readonly #state: CoordinatorState
-  /** Agreements that this coordinator signed and then lost with its disk, by the worker that showed each. */
+  /** Agreements that this coordinator signed and then lost with its disk, by the worker that presented each. */
   readonly #recovered = new Map<string, SignedNetting>()
 
   constructor(state: CoordinatorState, books: Books) {
@@ -89,7 +89,7 @@ export class Bank implements CoordinatorExtension {
 }
 
 function openAgreement(turn: Turn, worker: string, text: string): SignedNetting | undefined {
-  // Verifying takes dozens of signatures: do it only for the greetings that the core's rate limit let through.
+  // Verification checks dozens of signatures, so do it only for handshakes that passed the core's rate limit.
   if (turn.state.workers.get(worker)?.greetedAt !== turn.now) return undefined
   try {
     const signed = openNetting(text, turn.state.signer)

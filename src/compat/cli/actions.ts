@@ -13,7 +13,7 @@ export async function ensureCluster(options: CommandOptions): Promise<void> {
   printResult(options.output, { coordinator, workers }, 'the cluster is running already')
 }
 
-/** Tells a program that keeps a quarantined coordinator to start it again. */
+/** Asks a program that embeds a quarantined coordinator to restart it. */
 export async function endQuarantine(dataDir?: string): Promise<void> {
   try {
     await (await findCoordinator(dataDir)).post('/v1/quarantine/end')

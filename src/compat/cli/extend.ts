@@ -4,7 +4,7 @@ import { transformJson } from '../../cli/output.ts'
 import { LEGACY_FLAGS } from './flags.ts'
 import { LEGACY_JSON } from './json.ts'
 
-/** Adds to a command and its subcommands what they offered in earlier releases. */
+/** Adds the flags and JSON fields of earlier releases to a command and its subcommands. */
 export function addLegacySurface(command: Command, run: Run, words = command.name()): void {
   LEGACY_FLAGS[words]?.(command, run)
   for (const child of command.commands) addLegacySurface(child, run, `${words} ${child.name()}`)

@@ -17,7 +17,7 @@ import { requireImageName } from '../image-name.ts'
 const hidden = (flags: string): Option => new Option(flags).hideHelp()
 const amount = numberIn(0, 1_000_000_000)
 
-/** By the words of the command that each extends. */
+/** Keyed by command path. */
 export const LEGACY_FLAGS: Readonly<Record<string, (command: Command, run: Run) => unknown>> = {
   up,
   worker,

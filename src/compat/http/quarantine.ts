@@ -6,7 +6,7 @@ import { reason } from '../../model/reasons.ts'
 import type { Logger } from '../../util/logger.ts'
 import { VERSION } from '../../util/program-files.ts'
 
-/** A coordinator with damaged data: it reports the damage and serves nobody. */
+/** A coordinator with corrupt data, which serves only its status. */
 export interface Quarantine {
   readonly why: NightshiftError
   /** the response to every other request */

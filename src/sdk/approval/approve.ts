@@ -26,12 +26,14 @@ export async function requireApproval(
   await recordApproval(path, [...new Set([...granted, ...asked.map(({ id }) => id)])])
 }
 
-/** Call before the build steps of a directory run, which no sandbox confines. */
+/** Call before running a directory's build steps, which are not sandboxed. */
 export async function approveBuild(frontend: Frontend, dir: string, of: 'image' | 'packages'): Promise<void> {
   await requireApproval(frontend, dir, [BUILD_CAPABILITIES[of]])
 }
 
-/** For a file that downloads replace, such as a receipt: nothing is recorded, and `TRUSTED` must list it exactly. */
+/**
+ * Approves a file that downloads may replace, such as a receipt. Nothing is stored; `TRUSTED` must list it exactly.
+ */
 export async function approveOnce(frontend: Frontend, file: string, needed: readonly Capability[]): Promise<void> {
   if (needed.length > 0 && !allowlistedPaths().includes(await realpath(file).catch(() => file)))
     await prompt(frontend, file, needed)
@@ -43,7 +45,7 @@ async function prompt(frontend: Frontend, path: string, capabilities: readonly C
   const answer = await frontend.confirm('Do you trust who made it?')
   if (answer === true) return
   if (answer === false)
-    throw new NightshiftError('NS_E_ISOLATION', `you do not trust who made ${path}`, {
+    throw new NightshiftError('NS_E_ISOLATION', `approval of ${path} was declined`, {
       remedy: 'review its content, then run the command again and approve it'
     })
   const real = await realpath(path).catch(() => path)

@@ -29,7 +29,7 @@ export const BUILD_CAPABILITIES = {
   packages: { id: FULL_ACCESS, risk: 'installs Python packages: their build steps can do everything you can' }
 } as const
 
-/** All that the files of an app directory ask for, whatever the command and the coordinator. */
+/** All capabilities that an app directory declares, independent of command and coordinator. */
 export async function declaredCapabilities(dir: string): Promise<readonly Capability[]> {
   const folder = await readBlock(dir).catch(() => undefined)
   if (folder === undefined) return []
@@ -69,7 +69,10 @@ export function templateCapabilities(file: string, template: Partial<Template>):
   const harmless = withoutMoney(config)
   const spending = Object.entries(config).filter(([name]) => !Object.hasOwn(harmless, name))
   return [
-    ...directories.map(name => ({ id: `read:${name}`, risk: `names the folder ${name}: workers could get its files` })),
+    ...directories.map(name => ({
+      id: `read:${name}`,
+      risk: `references the directory ${name}: workers could get its files`
+    })),
     ...remotes.map(address => ({
       // The query of a signed URL is a credential, and must not be stored.
       id: `remote:${hash('sha256', address)}`,
@@ -90,7 +93,7 @@ function externalBlock(name: string, file: string, from: string): readonly strin
   return new RootedDir(/^\.|[/\\]/.test(name) ? dirname(file) : from).contains(real) ? [] : [real]
 }
 
-/** Includes the endpoint: a bucket elsewhere may have the name of one of the user's. */
+/** Includes the endpoint, because a bucket on another server may share a name with the user's. */
 function describeLocation(location: DataLocation): string {
   const endpoint = location.params?.['endpoint']
   const address = addressOf(location) ?? location.dataSourceDescriptor
@@ -145,8 +148,8 @@ export async function templateReplacement(client: ApiClient, template: Template)
 }
 
 /**
- * Whether a path shows its user this name. In a folder that the shell has entered by a link, "." has the name of the
- * link for them, and another one for this process.
+ * Whether the user sees `name` as the last component of `path`. Checks $PWD too: in a directory entered through a
+ * symlink, "." has different names for the shell and for this process.
  */
 export function showsName(path: string, name: string): boolean {
   return [resolve(path), resolve(process.env['PWD'] ?? '/', path)].every(place => basename(place) === name)

@@ -11,21 +11,21 @@ import { containsPath } from '../../fs/entries.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
 import { allowlistedPaths, approvedPathsAround } from './store.ts'
 
-/** What says which programs run for a block, or is run for it. Nothing at all stands for a template. */
+/** Block files that are executed or select what is. The empty alternative matches an approved template file. */
 const OF_BLOCK = /^(app[/\\].*|(manifest|schema|template|image)\.json|[^/\\]*(requirements[^/\\]*\.txt|\.py)|)$/is
 
-/** Parts of a block that may be links, so that their real paths have other names. */
+/** Block entries that may be symlinks, so their real paths can have other names. */
 const LINKABLE = ['app', 'manifest.json', 'schema.json', 'template.json', 'image.json', 'requirements.txt']
 
-/** Whether a folder is trusted, or has something below it that is. */
+/** Whether a directory is approved or contains an approved path. */
 export async function holdsTrusted(dir: string): Promise<boolean> {
   const place = await realpath(dir)
   return (await approvedPathsAround(place)).some(part => containsPath(place, part))
 }
 
-/** Tells the files that say what runs for a trusted folder. */
+/** Returns a predicate for the files that control what an approved directory executes. */
 async function runFor(part: string): Promise<(file: string) => boolean> {
-  // loaded here, as most commands that write a result meet no trusted folder
+  // Loaded lazily: most results are not written near an approved directory.
   const { readRecipe, runForRecipe } = await import('../../runtime/images/recipes/recipe.ts')
   const recipe = await readRecipe(part).catch(() => undefined)
   const isOfRecipe = recipe === undefined ? () => false : await runForRecipe(recipe)
@@ -36,20 +36,18 @@ async function runFor(part: string): Promise<(file: string) => boolean> {
     isOfRecipe(file)
 }
 
-/**
- * Tells files below a folder that commands and nodes obey without a question. All paths are real ones.
- */
+/** Returns a predicate for files below a directory that Nightshift loads without a prompt. Takes real paths. */
 export async function obeyedByNightshift(folder: string): Promise<(file: string) => Promise<boolean>> {
   const named = allowlistedPaths()
   const parts = new Map<string, (file: string) => boolean>()
   for (const part of await approvedPathsAround(folder)) parts.set(part, await runFor(part))
-  // also those of nodes that have not run yet
+  // Includes the directories of nodes that have not run yet.
   const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
-  // a checkout may be among the user's projects, and its examples are trusted
+  // A checkout may be among the user's projects, and its examples are pre-approved.
   const program = ['dist', 'examples'].map(name => join(PROGRAM_FOLDER, name))
   const own = [...folders, ...program].map(path => realLocation(resolve(path)))
   return async file => {
-    // a named folder counts for all blocks and recipes below it
+    // An allowlisted directory covers all blocks and recipes below it.
     for (let at = dirname(file); named.some(place => mayContain(place, at) && !mayContain(at, place)); at = dirname(at))
       if (!parts.has(at) && ['app', 'image.json', 'requirements.txt'].some(name => existsSync(join(at, name))))
         parts.set(at, await runFor(at))
@@ -61,10 +59,10 @@ export async function obeyedByNightshift(folder: string): Promise<(file: string)
   }
 }
 
-/** The settings of a worker can name a program, and a database says whose machines are this user's own. */
+/** Detects node data directories: worker settings can name a program, and the database lists own workers. */
 function isOfNode(place: string, top: string): boolean {
   if (existsSync(join(place, 'identity.key'))) return true
-  // a cluster has the key of its nodes, and the folders of those to come. Data may have either name alone
+  // A cluster directory holds the network key and future node directories. Either name alone may be plain data.
   if (existsSync(clusterFile(place)) && existsSync(join(place, 'network.key'))) return true
   return place !== top && containsPath(top, place) && isOfNode(dirname(place), top)
 }

@@ -9,7 +9,7 @@ import { requireApproval } from './approve.ts'
 import { sharingCapabilities } from './capabilities.ts'
 
 /**
- * Asks before a directory goes to a coordinator whose workers could get private files through it.
+ * Requires approval before uploading a block that could expose private files to workers.
  * @throws as `requireApproval`
  */
 export async function approveSharing(
@@ -22,7 +22,7 @@ export async function approveSharing(
   await requireApproval(frontend, folder.dir, async () => await sharingCapabilities(client, folder.block, isOwn))
 }
 
-/** A block as this coordinator gets it, once that is approved. */
+/** Obtains approval, then returns the block filtered for this coordinator. */
 export async function blockToSend(
   frontend: Frontend,
   client: ApiClient,
@@ -34,14 +34,14 @@ export async function blockToSend(
   return await sendableBlock(client, folder, { frontend, hidden, trust })
 }
 
-/** Whether jobs get an image by this name that no registry gives to all. Only a pull tells which one they get. */
+/** Whether the name resolves to a non-public image. Only a pull shows which image jobs would get. */
 async function isOwnImage(frontend: Frontend, client: ApiClient, name: string, signal?: AbortSignal): Promise<boolean> {
-  // also where it is not there yet: a recipe of the user may bring it for this very job
+  // Even if it does not exist yet: one of the user's recipes may build it for this job.
   if (name.startsWith(OWN)) return true
   try {
     return !(await imageTools(frontend).pullImage(client, name, signal, { onlyOwn: true })).isPublic
   } catch (error) {
-    // it is public, may be made later, or needs the login of its block
+    // The image is public, not built yet, or needs the block's registry credentials.
     if (error instanceof NightshiftError && ['NS_E_IMAGE', 'NS_E_UNREACHABLE'].includes(error.code)) return false
     throw error
   }

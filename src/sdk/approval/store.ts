@@ -29,7 +29,7 @@ type StoredApprovals = Record<string, string | Omit<Approval, 'path'>>
 
 const storeFile = (): string => join(configFolder(), 'trusted-folders.json')
 
-/** Approvals of paths that other users can fill. They last for this process only. */
+/** Approvals of paths that other users can write to. They last for this process only. */
 const transient = new Map<string, readonly string[]>()
 
 async function load(): Promise<readonly Approval[]> {
@@ -53,7 +53,7 @@ async function save(approvals: readonly Approval[]): Promise<void> {
   await replaceFile(storeFile(), JSON.stringify(stored))
 }
 
-/** Tells a directory from a later one at its path. Files share one identity, because editors replace them on save. */
+/** Distinguishes a directory from a later one at its path. Files share one identity: editors replace them on save. */
 async function identityOf(path: string): Promise<string> {
   const info = await stat(path, { bigint: true }).catch(() => undefined)
   return info?.isDirectory() === true ? `${info.ino}-${info.birthtimeNs}` : 'file'

@@ -45,9 +45,9 @@ export async function confirmUnsandboxed(frontend: Frontend, app: string, isAllo
 }
 
 /**
- * Asks before a cluster without a sandbox gets another user: no question comes for what they send it.
- * @param isAllowed the owner has said yes with an option
- * @throws NS_E_ISOLATION without a yes
+ * Asks before adding a user to an unsandboxed cluster, because their jobs will run without a prompt.
+ * @param isAllowed the owner approved with an option
+ * @throws NS_E_ISOLATION without approval
  */
 export async function confirmUnsandboxedUser(
   frontend: Frontend,

@@ -21,25 +21,23 @@ interface Message {
   readonly headers?: OutgoingHttpHeaders
   readonly body?: string | AsyncIterable<Uint8Array>
   readonly signal?: AbortSignal | undefined
-  /**
-   * longest silence before the connection counts as dead, milliseconds; default: none, because some answers take long
-   */
+  /** idle timeout; default: none, because some responses are slow */
   readonly silenceMs?: number
 }
 
-/** Servers say something in lasting answers at least every `BEAT_MS`, so after this silence the connection is dead. */
+/** Streaming responses carry a heartbeat every `BEAT_MS`, so a connection idle for this long is dead. */
 const SILENCE_MS = 4 * BEAT_MS
 
 const CERTIFICATE_ERRORS = /CERT|SELF_SIGNED|UNABLE_TO_(GET|VERIFY)/
 
-/** Talks to a node's HTTP API. Every refusal becomes the NightshiftError it was. */
+/** Client for a node's HTTP API. Error responses are thrown as `NightshiftError`. */
 export class ApiClient {
   readonly #endpoint: Endpoint
   readonly #role: 'coordinator' | 'worker' | 'node'
 
   readonly #signal: AbortSignal | undefined
 
-  /** @param signal ends every request that has no signal of its own */
+  /** @param signal aborts every request that has no signal of its own */
   constructor(endpoint: Endpoint, role: 'coordinator' | 'worker' | 'node' = 'coordinator', signal?: AbortSignal) {
     this.#endpoint = endpoint
     this.#role = role
@@ -54,28 +52,28 @@ export class ApiClient {
     return this.#endpoint.pageUrl ?? this.url
   }
 
-  /** The data folder of a coordinator of this user on this machine. */
+  /** The data directory, if this is the user's local coordinator. */
   get dataDir(): string | undefined {
     return this.#endpoint.dataDir
   }
 
-  /** It is where `login` or an address led: its machines may be anybody's. */
+  /** Whether the node was reached through `login` or an address, so that its machines are untrusted. */
   get isElsewhere(): boolean {
     const { dataDir, pid } = this.#endpoint
     return dataDir === undefined && pid === undefined
   }
 
-  /** The same client for work that ends with this signal. */
+  /** Returns a client whose requests abort with `signal`. */
   within(signal: AbortSignal): ApiClient {
     return new ApiClient(this.#endpoint, this.#role, signal)
   }
 
-  /** Memory for its answers. A node of this user may take any. */
+  /** Creates a memory budget for responses. It is unlimited for the user's local nodes. */
   room(mostBytes = ANSWER_BYTES): AnswerRoom {
     return new AnswerRoom(this.isElsewhere ? mostBytes : Infinity)
   }
 
-  /** @param room for a long answer, or for several that are kept together */
+  /** @param room a larger budget, or one shared by responses that are retained together */
   async get<T>(path: string, room = this.room()): Promise<T> {
     return await answerOf<T>(await this.#request('GET', path), room)
   }
@@ -96,7 +94,7 @@ export class ApiClient {
     return await answerOf<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
-  /** True when the coordinator has this content already. */
+  /** Whether the coordinator already has this content. */
   async hasContent(sha256: string): Promise<boolean> {
     const response = await this.#send('HEAD', `/v1/computing/content/${sha256}`)
     response.resume()
@@ -107,13 +105,13 @@ export class ApiClient {
     return await this.putStream<BlobRef>('/v1/computing/content', data, signal)
   }
 
-  /** Sends a body of any length as it is read. */
+  /** Streams a request body of any length. */
   async putStream<T>(path: string, data: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<T> {
     const headers = { 'content-type': 'application/octet-stream' }
     return await answerOf<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
   }
 
-  /** Content from byte `start` on. */
+  /** Streams content from byte offset `start`. */
   async download(
     file: Pick<FileRef, 'sha256'>,
     start: number,
@@ -126,12 +124,12 @@ export class ApiClient {
     return bodyOf(response, signal)
   }
 
-  /** The body of an answer as it comes. */
+  /** Streams a response body. */
   async stream(path: string, signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     return bodyOf(await this.#request('GET', path, { signal }), signal)
   }
 
-  /** The job at every change, the last time when it has ended. */
+  /** Yields the job after every change, ending with its final state. */
   async *events(jobId: string, signal?: AbortSignal): AsyncGenerator<JobView> {
     const response = await this.#request('GET', `/v1/computing/jobs/${jobId}/events`, { signal, silenceMs: SILENCE_MS })
     const views: JobView[] = []
@@ -144,18 +142,18 @@ export class ApiClient {
     }
   }
 
-  /** Lines of newline-delimited JSON, in a lasting answer. */
+  /** Streams an NDJSON response. */
   async *lines<T>(path: string, signal?: AbortSignal): AsyncGenerator<T> {
     const response = await this.#request('GET', path, { signal, silenceMs: SILENCE_MS })
     for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
   }
 
-  /** Lines of text as they are sent. */
+  /** Streams a response as lines of text. */
   async *textLines(path: string, signal?: AbortSignal): AsyncGenerator<string> {
     yield* linesOf(await this.#request('GET', path, { signal }), this.room(), signal)
   }
 
-  /** The same in answer to a request with a body. */
+  /** Like `lines`, for a POST request. */
   async *postLines<T>(path: string, body: unknown, signal?: AbortSignal): AsyncGenerator<T> {
     const response = await this.#request('POST', path, { ...jsonOf(body), signal, silenceMs: SILENCE_MS })
     for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
@@ -171,14 +169,14 @@ export class ApiClient {
     const { code, message: text, remedy } = error ?? {}
     if (typeof code === 'string' && typeof text === 'string')
       throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
-    // the HTTP layer of a node that is stopping says so before any of its routes can
+    // During shutdown the HTTP server responds 503 before any route runs.
     if (status === 503) throw this.#noAnswer('it is stopping')
     throw strange(`${status} to ${method} ${path}`)
   }
 
   async #send(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
     const signal = message.signal ?? this.#signal
-    // what listens at its port now must not get the token, nor the secrets and files that follow it
+    // Another process may have taken the port, and must not receive the token, secrets or files.
     if (hasStopped(this.#endpoint)) throw this.#noAnswer('it has stopped')
     try {
       return await sent(this.#endpoint, method, path, { ...message, signal })
@@ -186,10 +184,14 @@ export class ApiClient {
       signal?.throwIfAborted()
       if (error instanceof NightshiftError) throw error
       if (CERTIFICATE_ERRORS.test((error as NodeJS.ErrnoException).code ?? ''))
-        throw new NightshiftError('NS_E_PROTOCOL', `${this.url} cannot prove who it is: ${errorMessage(error)}`, {
-          remedy: 'if its certificate is its own, copy that here and log in with --ca FILE; else check the address',
-          cause: error
-        })
+        throw new NightshiftError(
+          'NS_E_PROTOCOL',
+          `cannot verify the certificate of ${this.url}: ${errorMessage(error)}`,
+          {
+            remedy: 'if it is self-signed, copy it here and log in with --ca FILE; otherwise check the address',
+            cause: error
+          }
+        )
       throw this.#noAnswer(errorMessage(error), error)
     }
   }
@@ -201,8 +203,8 @@ export class ApiClient {
       {
         remedy:
           this.#role === 'coordinator'
-            ? 'start it again; its jobs go on where they were'
-            : 'start it again; it goes on where it was',
+            ? 'start it again; its jobs will resume'
+            : 'start it again; it will resume its work',
         cause
       }
     )
@@ -213,7 +215,7 @@ function jsonOf(body: unknown): Message {
   return { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
 }
 
-/** Sends a request, and resolves with the answer as soon as its head is there. `fetch` would give up after 300 s. */
+/** Sends a request and resolves once the response headers arrive. `fetch` would time out after 300 s. */
 async function sent(
   { url, token, ca }: Endpoint,
   method: string,
@@ -228,21 +230,21 @@ async function sent(
       ...(signal === undefined ? {} : { signal })
     })
     request.once('response', resolve)
-    // without a listener there would be neither an answer nor an error
+    // Without this listener an upgrade would yield neither a response nor an error.
     request.once('upgrade', (_, socket) => {
       socket.destroy()
       reject(strange(`101 to ${method} ${path}`))
     })
-    // an error after the answer has begun is met by the reader of its body
+    // Errors after the headers surface in the body reader.
     request.on('error', reject)
     if (silenceMs !== undefined)
-      request.setTimeout(silenceMs, () => request.destroy(new Error(`nothing came for ${silenceMs / 1000} s`)))
+      request.setTimeout(silenceMs, () => request.destroy(new Error(`no data received for ${silenceMs / 1000} s`)))
     if (body === undefined || typeof body === 'string') request.end(body)
     else pipeline(readable(body), request).catch(reject)
   })
 }
 
-/** Marks errors of the data itself, which must not look like errors of the connection. */
+/** Tags read errors of the request body, so that they are not mistaken for connection errors. */
 async function* readable(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   try {
     yield* data
@@ -257,7 +259,7 @@ async function answerOf<T>(response: IncomingMessage, room: AnswerRoom): Promise
   return parsed<T>(text)
 }
 
-/** Every answer is a JSON object; what answers something else is not a coordinator. */
+/** Parses a response. A coordinator always responds with a JSON object. */
 function parsed<T>(text: string): T {
   let value: unknown
   try {
@@ -271,11 +273,9 @@ function parsed<T>(text: string): T {
 }
 
 function strange(what: string): NightshiftError {
-  return new NightshiftError(
-    'NS_E_PROTOCOL',
-    `what answers for the coordinator answered ${what}, which no coordinator does`,
-    { remedy: 'check that the coordinator runs the same version, and that nothing else listens on its port' }
-  )
+  return new NightshiftError('NS_E_PROTOCOL', `unexpected response from the coordinator: ${what}`, {
+    remedy: 'check that the coordinator runs the same version, and that nothing else listens on its port'
+  })
 }
 
 async function* linesOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
@@ -301,8 +301,8 @@ async function* bodyOf(response: IncomingMessage, signal?: AbortSignal): AsyncGe
     signal?.throwIfAborted()
     throw new NightshiftError(
       'NS_E_NO_COORDINATOR',
-      `the coordinator broke off in the middle of its answer: ${errorMessage(error)}`,
-      { remedy: 'start it again if it has ended; its jobs go on where they were', cause: error }
+      `the coordinator's response was interrupted: ${errorMessage(error)}`,
+      { remedy: 'start it again if it has ended; its jobs will resume', cause: error }
     )
   }
 }

@@ -6,40 +6,39 @@ import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.t
 import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
 
-/** Data folders of coordinators on this machine: the local cluster's comes before the usual one. */
+/** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function coordinatorFolders(): readonly string[] {
   return [join(clusterFolder(), 'coordinator'), dataFolder('coordinator')]
 }
 
-/** Where a coordinator is, for a program on another machine. */
+/** Connection details of a remote coordinator. */
 export interface Address {
   /** such as `https://nights.example.org:4800` */
   readonly url: string
   /** an API key or an access token */
   readonly key: string
-  /** the certificate of a coordinator that no known authority vouches for, in PEM */
+  /** PEM certificate, if the coordinator's is not signed by a known CA */
   readonly ca?: string
 }
 
 /**
- * The coordinator that a program talks to: the one at an address, else the one that runs on this machine, else the one
- * that this user has logged in to.
- * @throws NS_E_NO_COORDINATOR when there is none
+ * Connects to the coordinator at `at`. Defaults to the local one, then to the one the user has logged in to.
+ * @throws NS_E_NO_COORDINATOR if there is none
  */
 export async function connect(at?: Address): Promise<Nightshift> {
   if (at === undefined) return await findCoordinator()
   const { key, ca } = at
-  // that name has a second address, where another user of this machine may listen
+  // localhost also resolves to ::1, where another local user may be listening.
   const url = at.url.replace(/\/+$/, '').replace(/^http:\/\/localhost(?=:|$)/i, 'http://127.0.0.1')
   return new Nightshift({ url, token: key.trim(), ...(ca === undefined ? {} : { ca }) })
 }
 
-/** @param dataDir of a coordinator on this machine; no other is looked for then */
+/** @param dataDir restricts the search to the local coordinator with this data directory */
 export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
   const folders = dataDir === undefined ? coordinatorFolders() : [dataDir]
   const all = await Promise.all(folders.map(async folder => ({ folder, endpoint: await readEndpoint(folder) })))
   const found = all.flatMap(({ folder, endpoint }) => (endpoint === undefined ? [] : [{ folder, endpoint }]))
-  // one that was killed must not hide another that runs
+  // The stale endpoint of a killed coordinator must not shadow a running one.
   const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
   if (one !== undefined)
     return new Nightshift(
@@ -59,7 +58,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
   )
 }
 
-/** The same coordinator after its next start, when it has another token. */
+/** Reconnects after a restart, which changes the token. */
 async function findAgain(folder: string): Promise<Nightshift> {
   if (existsSync(folder)) return await findCoordinator(folder)
   throw new NightshiftError('NS_E_JOB_UNKNOWN', `${folder} was removed, and the coordinator's jobs with it`, {
@@ -67,7 +66,7 @@ async function findAgain(folder: string): Promise<Nightshift> {
   })
 }
 
-/** The answer of a coordinator; undefined when none runs. */
+/** Resolves to the response, or to undefined if no coordinator is running. */
 export async function ifItRuns<T>(asked: Promise<T>): Promise<T | undefined> {
   return await asked.catch((error: unknown) => {
     if (error instanceof NightshiftError && error.code === 'NS_E_NO_COORDINATOR') return undefined
@@ -75,24 +74,24 @@ export async function ifItRuns<T>(asked: Promise<T>): Promise<T | undefined> {
   })
 }
 
-/** Data folders of this machine in which commands look for nodes. */
+/** Data directories in which commands look for local nodes. */
 export function nodeFolders(): readonly string[] {
   return [...coordinatorFolders(), dataFolder('worker')]
 }
 
 /**
- * The worker of the folder named, else that of this user.
- * @throws NS_E_NO_WORKER when none runs there
+ * Connects to the local worker with this data directory.
+ * @throws NS_E_NO_WORKER if none is running
  */
 export async function connectWorker(dataDir = dataFolder('worker')): Promise<ApiClient> {
   const endpoint = await readEndpoint(dataDir)
   if (endpoint !== undefined) return new ApiClient(endpoint, 'worker')
   throw new NightshiftError('NS_E_NO_WORKER', `no worker runs on ${dataDir}`, {
-    remedy: `start it with "nightshift worker --data ${dataDir}", or name the data folder of one that runs with --data`
+    remedy: `start it with "nightshift worker --data ${dataDir}", or pass a running worker's directory with --data`
   })
 }
 
-/** Whether a coordinator of this user runs, which examples then use. */
+/** Whether the user has a local coordinator running. */
 export async function coordinatorRuns(): Promise<boolean> {
   for (const folder of coordinatorFolders()) if ((await readEndpoint(folder)) !== undefined) return true
   return false

@@ -4,30 +4,30 @@ import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { ApiClient } from './api-client.ts'
 
-/** How to reach a coordinator that may go away and come back, with another address each time. */
+/** How to reconnect to a coordinator that may restart, each time at a new address. */
 export interface Following<Client extends ApiClient = ApiClient> {
-  /** throws NS_E_NO_COORDINATOR while it is away */
+  /** throws NS_E_NO_COORDINATOR during an outage */
   readonly connect: () => Promise<Client>
   readonly signal?: AbortSignal | undefined
-  /** called once each time the coordinator goes away, with the reason */
+  /** called once per outage, with the cause */
   readonly onAway?: (error: NightshiftError) => void
-  /** called when it answers again */
+  /** called when the coordinator responds again */
   readonly onBack?: () => void
 }
 
 const RETRY_MS = 500
 
-/** The job after every change, until it has ended or the signal aborts. */
+/** Yields the job after every change, until it ends or the signal aborts. */
 export async function* followJob(id: string, following: Following): AsyncGenerator<JobView> {
   yield* whateverHappens(following, async function* (client) {
     let last: JobView | undefined
     for await (last of client.events(id, following.signal)) yield last
     if (last === undefined || !jobEnded(last.state))
-      throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator ended its answer before the job had ended')
+      throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator closed the event stream before the job ended')
   })
 }
 
-/** Log lines of a job, each one once, until the job has ended or the signal aborts. */
+/** Yields each log line of a job exactly once, until it ends or the signal aborts. */
 export async function* followLogs<T>(path: string, following: Following): AsyncGenerator<T> {
   let seen = 0
   yield* whateverHappens(following, async function* (client) {
@@ -40,12 +40,12 @@ export async function* followLogs<T>(path: string, following: Following): AsyncG
   })
 }
 
-/** Items of a lasting answer. After a break it begins again, and items that came before come again. */
+/** Yields the items of a streaming response. A reconnect restarts the stream, so items may repeat. */
 export async function* followItems<T>(path: string, following: Following): AsyncGenerator<T> {
   yield* whateverHappens(following, client => client.lines<T>(path, following.signal))
 }
 
-/** Asks until there is an answer. The question must be one that may be asked twice. */
+/** Retries a request across outages. The request must be idempotent. */
 export async function askLasting<T, Client extends ApiClient>(
   following: Following<Client>,
   ask: (client: Client) => Promise<T>
@@ -54,10 +54,10 @@ export async function askLasting<T, Client extends ApiClient>(
     yield await ask(client)
   })
   for await (const answer of answers) return answer
-  throw new NightshiftError('NS_E_INTERNAL', 'a question ended without an answer')
+  throw new NightshiftError('NS_E_INTERNAL', 'a request ended without a response')
 }
 
-/** Reads to the end, from another connection whenever one breaks. Only other errors than that end it. */
+/** Reads a stream to its end, reconnecting after each outage. Other errors propagate. */
 async function* whateverHappens<T, Client extends ApiClient>(
   { connect, signal, onAway, onBack }: Following<Client>,
   read: (client: Client) => AsyncIterable<T>
@@ -81,5 +81,5 @@ async function* whateverHappens<T, Client extends ApiClient>(
   }
 }
 
-/** The second one comes from a later node on the same port, while the new address is not written yet. */
+/** NS_E_UNAUTHORIZED comes from a restarted node on the same port that has not written its new endpoint yet. */
 const AWAY: ReadonlySet<string> = new Set(['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'])

@@ -7,25 +7,25 @@ import { unisolatedMark } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 
-/** Whether a coordinator is that of a local cluster which runs all apps of its user without isolation. */
+/** Whether the coordinator belongs to a local cluster that runs apps without isolation. */
 export async function isUnisolated({ dataDir }: Pick<ApiClient, 'dataDir'>): Promise<boolean> {
   return dataDir !== undefined && existsSync(unisolatedMark(dirname(new RootedDir(dataDir).path)))
 }
 
-/** The block itself, or any job that names it later, can take one of a stock image out of its container. */
+/** A block with a stock image can be moved out of its container, by its manifest or by any later job. */
 export function staysInContainer({ block }: Pick<BlockFolder, 'block'>): boolean {
   return choosePlatform(block.manifest, true, () => undefined) === 'docker'
 }
 
 /**
- * For programs, which have nobody to ask before a folder goes to such a cluster.
- * @throws NS_E_ISOLATION where it would run as this user
+ * The non-interactive check before a block is sent to a cluster.
+ * @throws NS_E_ISOLATION if the block would run with the user's privileges
  */
 export async function requireIsolation(client: Pick<ApiClient, 'dataDir'>, folder: BlockFolder): Promise<void> {
   if (staysInContainer(folder) || !(await isUnisolated(client))) return
   throw new NightshiftError(
     'NS_E_ISOLATION',
     `${folder.dir} would run in a cluster that was started without isolation`,
-    { remedy: 'if you trust it as yourself, say "allowProcessIsolation: true"' }
+    { remedy: 'if you fully trust it, pass "allowProcessIsolation: true"' }
   )
 }

@@ -12,7 +12,7 @@ import { followJob, followLogs, type Following } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 
-/** A job that runs, or has run. It can be followed over breaks of the connection and restarts of the coordinator. */
+/** A submitted job. Its streams survive disconnects and coordinator restarts. */
 export class JobHandle {
   readonly id: string
   readonly #nightshift: JobClient
@@ -22,41 +22,41 @@ export class JobHandle {
     this.id = id
   }
 
-  /** The job as it is now. */
+  /** Fetches the current state. */
   async status(): Promise<JobView> {
     return await this.#nightshift.jobs.get(this.id)
   }
 
-  /** The job after every change, the last time when it has ended. */
+  /** Yields the job after every change, ending with its final state. */
   events(signal?: AbortSignal): AsyncGenerator<JobView> {
     return followJob(this.id, this.#following(signal))
   }
 
-  /** What its tasks print, until it has ended. */
+  /** Streams task output until the job ends. */
   logs(signal?: AbortSignal): AsyncGenerator<LogLine> {
     return followLogs<LogLine>(`/v1/computing/jobs/${this.id}/logs?follow=true`, this.#following(signal))
   }
 
   /**
-   * Waits until the job has its result.
-   * @throws the error of a job that failed, or NS_E_ABORTED when somebody ended it
+   * Waits for the job to complete.
+   * @throws the job's error if it failed, or NS_E_ABORTED if it was aborted
    */
   async wait(signal?: AbortSignal): Promise<JobView> {
     let last: JobView | undefined
     for await (last of this.events(signal));
     if (last?.state === 'COMPLETED') return last
-    const { code, message, remedy } = last?.error ?? { code: 'NS_E_ABORTED', message: `job ${this.id} was ended` }
+    const { code, message, remedy } = last?.error ?? { code: 'NS_E_ABORTED', message: `job ${this.id} was aborted` }
     throw new NightshiftError(code as ErrorCode, message, remedy === undefined ? {} : { remedy })
   }
 
-  /** Waits for the job, and gives its output files. Throws as `wait` does. */
+  /** Waits for the job and returns its output files. Throws like `wait`. */
   async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
     await this.wait(signal)
     const files = await this.#nightshift.jobs.outputs(this.id)
     return files.map(file => new ResultFile(this.#nightshift, { ...file, path: keptName(file.path) }))
   }
 
-  /** Ends the job; what was not spent comes back. */
+  /** Aborts the job and releases its unspent budget. */
   async abort(): Promise<void> {
     await this.#nightshift.jobs.abort(this.id)
   }
@@ -68,7 +68,7 @@ export class JobHandle {
 
 /** A file of a job's output. */
 export class ResultFile {
-  /** relative path, such as `part-1/words.txt`; a `.git` or `HEAD`, which git would obey, has the ending `.off` */
+  /** relative path, such as `part-1/words.txt`; `.git` and `HEAD` get the suffix `.off` so that git ignores them */
   readonly name: string
   readonly size: number
   readonly sha256: string
@@ -81,7 +81,7 @@ export class ResultFile {
     this.sha256 = sha256
   }
 
-  /** Its content as it comes. */
+  /** Streams the content. */
   async read(signal?: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     return await this.#nightshift.download(this, 0, signal)
   }
@@ -93,9 +93,9 @@ export class ResultFile {
   }
 
   /**
-   * Writes it to a file; missing folders are made.
-   * @throws NS_E_PATH_UNSAFE if the file is a symlink, if one in the part of the path that the job chose leads
-   * elsewhere, or if another user was first to create a part of the path in a directory like /tmp
+   * Saves the file, creating parent directories.
+   * @throws NS_E_PATH_UNSAFE if the target is a symlink, a symlink redirects the job-chosen part of the path, or
+   * another user pre-created a path component in a shared directory like /tmp
    */
   async save(named: string, signal?: AbortSignal): Promise<void> {
     const path = resolve(named)
@@ -109,10 +109,10 @@ export class ResultFile {
     checkOwner(path)
     const file = await open(path, REPLACING).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
-      throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a link`, { remedy: 'name the file that you mean' })
+      throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a symlink`, { remedy: 'pass the path of its target' })
     })
     try {
-      // not earlier, or another user could make it meanwhile
+      // Check again after opening: another user could have created the file in between (TOCTOU).
       checkOwner(path)
       await pipeline(await this.read(signal), file.createWriteStream())
     } finally {
@@ -121,5 +121,5 @@ export class ResultFile {
   }
 }
 
-/** A link may have come with the folder of a stranger, and the job chooses the names of its files. */
+/** O_NOFOLLOW, because an untrusted directory may contain symlinks and the job chooses the file names. */
 const REPLACING = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW

@@ -14,10 +14,10 @@ import type { JobInput, PlanInput } from '../../server/api/routes/job-shapes.ts'
 
 export const LIST_PAGE_SIZE = 500
 
-/** A job as `POST /v1/computing/jobs` takes it. */
+/** The body of `POST /v1/computing/jobs`. */
 export type JobRequest = Static<typeof JobInput>
 
-/** Answers of the API, as far as they are used here. */
+/** The response fields used here. */
 interface Reply {
   readonly job: { readonly id: string; readonly run: JobView | null }
 }
@@ -28,27 +28,24 @@ interface JobPage {
 
 const pathOf = (id: string, rest = ''): string => `/v1/computing/jobs/${encodeURIComponent(id)}${rest}`
 
-/** Commands name folders after it, and print it in commands to copy. */
+/** Job IDs end up in directory names and suggested shell commands, so they must be validated. */
 function checkId(id: unknown): void {
   if (typeof id === 'string' && JOB_ID_PATTERN.test(id)) return
-  throw new NightshiftError(
-    'NS_E_PROTOCOL',
-    `the coordinator calls a job ${JSON.stringify(id)}, which no job is called`
-  )
+  throw new NightshiftError('NS_E_PROTOCOL', `the coordinator returned an invalid job ID: ${JSON.stringify(id)}`)
 }
 
-/** How a job runs. One that was made elsewhere may not run yet. */
+/** Returns the job's run. Throws for a draft, which has none yet. */
 function started({ job: { id, run } }: Reply): JobView {
   if (run !== null) {
     checkId(run.id)
     return run
   }
-  throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was made, but not run yet`, {
-    remedy: 'run it where it was made'
+  throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was created, but not run yet`, {
+    remedy: 'start it from the client that created it'
   })
 }
 
-/** Jobs, one request each. An id may be shortened to any unique beginning. */
+/** The jobs API. An ID may be shortened to any unique prefix. */
 export class Jobs {
   readonly #client: ApiClient
 
@@ -56,12 +53,12 @@ export class Jobs {
     this.#client = client
   }
 
-  /** Makes a job and runs it. With a `jobId` of your own it may be sent again when the answer was lost. */
+  /** Creates and starts a job. Set `jobId` to make the request idempotent. */
   async submit(request: JobRequest): Promise<JobView> {
     return started(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
   }
 
-  /** What a job would cost and take. Nothing is started. */
+  /** Estimates a job's cost and duration without starting it. */
   async plan(request: Static<typeof PlanInput>): Promise<JobPlan> {
     return await this.#client.post('/v1/computing/jobs/plan', request)
   }
@@ -70,13 +67,13 @@ export class Jobs {
     return started(await this.#client.get<Reply>(pathOf(id)))
   }
 
-  /** Jobs that were run, newest first. */
+  /** Lists started jobs, newest first. */
   async list({ sizes = false, limit = Infinity }: { readonly sizes?: boolean; readonly limit?: number } = {}): Promise<
     readonly JobView[]
   > {
     const found: JobView[] = []
     const room = this.#client.room(LIST_BYTES)
-    // behind drafts it goes on in whole pages
+    // If drafts leave the first page short, continue with full pages.
     for (let [offset, size] = [0, Math.min(LIST_PAGE_SIZE, limit)]; ; offset += size, size = LIST_PAGE_SIZE) {
       const { data, pagination } = await this.#client.get<JobPage>(
         `/v1/computing/jobs?offset=${offset}&limit=${size}&sizes=${sizes}&brief=true`,
@@ -88,8 +85,9 @@ export class Jobs {
   }
 
   /**
-   * The output of a job that is complete. Programs save it under these names, and a coordinator may be anybody's.
-   * @throws NS_E_PATH_UNSAFE for a name that leads out of a folder
+   * Lists a completed job's output. Names are validated: callers use them as paths, and the coordinator may be
+   * untrusted.
+   * @throws NS_E_PATH_UNSAFE on path traversal
    */
   async outputs(id: string): Promise<readonly FileRef[]> {
     const { results } = await this.#client.get<{
@@ -98,7 +96,7 @@ export class Jobs {
     return results.map(({ name, size, sha256 }) => ({ path: checkRelativePath(name), size: Number(size), sha256 }))
   }
 
-  /** Why a job is where it is, and where its time and money went. */
+  /** Explains a job's state, with a breakdown of time and cost. */
   async explain(id: string): Promise<Explanation & { readonly costs?: JobCosts }> {
     return await this.#client.get(pathOf(id, '/explain'))
   }
@@ -107,13 +105,13 @@ export class Jobs {
     const view = await this.#client.get<ChunkView>(pathOf(id, `/chunks/${index}`))
     const { jobId } = view
     checkId(jobId)
-    // "app test" hands these to a sandbox of this machine
+    // "app test" passes these IDs to a local sandbox.
     const environment = { ...view.environment, jobId, taskId: chunkTaskId({ jobId, chunk: index }) }
-    // a folder is named after it, too
+    // The chunk number becomes a directory name, so ignore the one in the response.
     return { ...view, environment, chunk: index }
   }
 
-  /** Ends a job. What was not spent comes back. */
+  /** Aborts a job and releases its unspent budget. */
   async abort(id: string): Promise<JobView> {
     await this.#client.post(pathOf(id, '/abort'))
     return await this.get(id)

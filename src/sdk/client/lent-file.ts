@@ -10,23 +10,23 @@ import type { ApiClient } from './api-client.ts'
 import { hasOtherOwner, isRedirected, tracePath } from '../../fs/ownership.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
-/** Smaller files are sent: that takes no time. */
+/** Smaller files are cheap enough to upload. */
 const LEAST_BYTES = 16 * 1024 ** 2
 
-/** A file that has a second name in the folder of a coordinator. */
+/** A file linked into a coordinator's data directory. */
 interface PlacedFile {
   /**
-   * Has the coordinator take it. Undefined where it cannot, and wants it sent.
-   * @param sha256 without it the coordinator hashes the file later, which earlier releases refuse
+   * Registers the file with the coordinator. Returns undefined if it must be uploaded instead.
+   * @param sha256 if omitted, the coordinator hashes the file later; earlier releases require it
    */
   readonly give: (client: ApiClient, sha256?: string) => Promise<BlobRef | undefined>
   readonly remove: () => Promise<void>
 }
 
 /**
- * Puts a file into the folder of a coordinator of the same user, before it is read. Writing there proves who asks, so
- * the API need not let anybody name files of that machine. Undefined where that does not go.
- * @param dataDir of the coordinator
+ * Links a file into the data directory of the user's local coordinator, before it is read. Write access there
+ * authenticates the caller, so the API need not open arbitrary host paths. Returns undefined if linking is not
+ * possible.
  */
 export async function placeFile(
   dataDir: string | undefined,
@@ -36,17 +36,17 @@ export async function placeFile(
   const name = randomUUID()
   const place = join(lentFolder(dataDir), name)
   const path = await realpath(hostPath)
-  // it is sent then, if it is for them
+  // Fall back to an upload, which has its own checks.
   if (isRedirected(hostPath, path)) return undefined
   try {
-    // with a second name it stays when its owner removes or replaces it; on another disk it can only be pointed to
+    // A hard link survives removal or replacement of the original. Across file systems only a symlink works.
     await link(path, place).catch(async () => await symlink(path, place))
-    // they could change it unseen for later jobs with the same input, and keep all threads of the node waiting for it
+    // Another user could silently alter the input of later jobs, or block all of the node's I/O threads on it.
     const info = await stat(place)
     const writableByOthers = info.mode & (info.gid === process.getgid?.() ? 0o002 : 0o022)
     if (writableByOthers !== 0 || tracePath(place).entries.some(entry => hasOtherOwner(entry.info)))
       throw new Error('another user can change it')
-    // as the coordinator will
+    // Open it the way the coordinator will.
     await (await openChecked(place)).close()
   } catch {
     await removeFile(place).catch(() => undefined)

@@ -17,15 +17,15 @@ interface Options {
 }
 
 /**
- * A coordinator, as programs and commands use it. Each method is one request; those of `ApiClient` send any other.
- * Every refusal is a `NightshiftError` with a stable code and a remedy.
+ * The coordinator client. Use the methods of `ApiClient` for routes without a wrapper. Failures are thrown as
+ * `NightshiftError`, with a stable code and a remedy.
  */
 export class Nightshift extends ApiClient {
   readonly jobs = new Jobs(this)
   /** apps, partitioners and assemblers */
   readonly blocks = new Blocks(this)
   readonly wallet = new Wallet(this)
-  /** this coordinator after a break of the connection; it may have been started again */
+  /** returns a client for the same coordinator after a disconnect or restart */
   readonly reconnect: () => Promise<Nightshift>
   readonly #endpoint: Endpoint
 
@@ -39,7 +39,7 @@ export class Nightshift extends ApiClient {
     return new Nightshift(this.#endpoint, { signal, reconnect: this.reconnect })
   }
 
-  /** Starts a job. An app whose name is a path, such as `./hello`, is uploaded, and so is input of this machine. */
+  /** Starts a job. Uploads local input, and the app if it is given as a path such as `./hello`. */
   async run(request: RunRequest): Promise<JobHandle> {
     const { requestOf } = await import('../jobs/run-request.ts')
     const { id } = await this.jobs.submit(await requestOf(this, request))
@@ -54,7 +54,7 @@ export class Nightshift extends ApiClient {
     return await (await import('../map.ts')).map(this, request)
   }
 
-  /** A job that was made before. */
+  /** Returns a handle to an existing job. */
   job(id: string): JobHandle {
     return new JobHandle(this, id)
   }
@@ -73,7 +73,7 @@ interface PublishedBlock {
 
 /** An app or engine in a list. */
 export interface ListedBlock {
-  /** `name@version`, by which jobs name it */
+  /** `name@version`, by which jobs refer to it */
   readonly tag: string
   readonly kind: BlockKind
   readonly platform: string
@@ -87,7 +87,7 @@ interface PushOptions extends Pick<RunRequest, 'hidden' | 'allowProcessIsolation
   readonly replace?: boolean
 }
 
-/** Apps and engines that were pushed; the built-in engines are the same everywhere. */
+/** Pushed apps and engines. Excludes the built-in engines. */
 class Blocks {
   readonly #client: ApiClient
 
@@ -114,14 +114,14 @@ class Blocks {
     }
   }
 
-  /** One with its manifest and files, by its tag. */
+  /** Fetches a block's manifest and file list by tag. */
   async get(tag: string): Promise<RegisteredBlock> {
     return await this.#client.get(`/v1/dev/blocks/${encodeURIComponent(tag)}`)
   }
 
   /**
-   * Pushes a folder, and the template in it. `replace` takes the tag from a block with other content, and `hidden`
-   * sends hidden files where machines of others may get them too. For `allowProcessIsolation` see `RunRequest`.
+   * Pushes a block directory and its template. `replace` overwrites an existing tag, and `hidden` includes hidden
+   * files even if untrusted machines may receive them. For `allowProcessIsolation` see `RunRequest`.
    */
   async push(
     dir: string,
@@ -132,13 +132,13 @@ class Blocks {
     return await pushBlock(this.#client, folder, replace ? 'replace' : true)
   }
 
-  /** Deletes it. Jobs that have begun keep it. */
+  /** Deletes a block. Jobs that have started keep using it. */
   async delete(noun: 'apps' | 'engines', tag: string): Promise<void> {
     await this.#client.delete(`/v1/dev/${noun}/${encodeURIComponent(tag)}`)
   }
 }
 
-/** What a user has for jobs. Amounts are ByteChips. */
+/** The user's account. Amounts are in ByteChips. */
 class Wallet {
   readonly #client: ApiClient
 
@@ -150,7 +150,7 @@ class Wallet {
     return await this.#client.get('/v1/wallet/balance')
   }
 
-  /** What came and went, newest first. */
+  /** Lists credits and debits, newest first. */
   async transactions(limit = 50): Promise<readonly TransactionView[]> {
     const { data } = await this.#client.get<{ readonly data: readonly TransactionView[] }>(
       `/v1/wallet/transactions?limit=${limit}`
@@ -158,7 +158,7 @@ class Wallet {
     return data
   }
 
-  /** Puts the ByteChips of a coupon into the purse. */
+  /** Credits a coupon to the account. */
   async redeem(code: string): Promise<{ readonly amount: number }> {
     return await this.#client.post('/v1/wallet/redeem_coupon', { couponCode: code })
   }

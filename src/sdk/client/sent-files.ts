@@ -12,11 +12,11 @@ import { containsPath } from '../../fs/entries.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 
 interface SendOptions {
-  /** as the user named it */
+  /** the path as the user typed it */
   readonly input: string
-  /** of the job: who may get its chunks */
+  /** the job's trust level */
   readonly trust: string | undefined
-  /** the user said so */
+  /** the user opted in to sending hidden files */
   readonly withHidden: boolean
 }
 
@@ -26,9 +26,8 @@ interface SentFiles {
 }
 
 /**
- * The files of an input that a job gets. What a folder hides, such as keys and its history, is not meant for machines
- * of others.
- * @throws NS_E_USAGE where nothing is left for them
+ * Selects the input files to upload. Hidden files, such as keys and VCS history, are withheld from untrusted machines.
+ * @throws NS_E_USAGE if no file remains
  */
 export async function sentFiles(
   client: ApiClient,
@@ -37,7 +36,7 @@ export async function sentFiles(
 ): Promise<SentFiles> {
   const sent: SourceFile[] = []
   const leftOut: SourceFile[] = []
-  // a file that is named itself is meant, whatever it is called
+  // An explicitly named file is always sent.
   for (const file of files)
     (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
   const isWhole = leftOut[0] === undefined || !(await goesToOthers(client, trust))
@@ -45,12 +44,12 @@ export async function sentFiles(
   if (sent.length > 0) return { sent, leftOut }
   throw new NightshiftError(
     'NS_E_USAGE',
-    `${input} has only hidden files, such as ${leftOut[0].path}, and machines of others may get the input`,
+    `${input} has only hidden files, such as ${leftOut[0].path}, and untrusted machines may get the input`,
     { remedy: 'check that the data is there; --hidden sends them, as "hidden: true" does in a program' }
   )
 }
 
-/** Also by a link: that may have come with the folder, before its user put keys there. */
+/** Checks the symlink target too: a downloaded directory may link to where the user later stores keys. */
 async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
   if (isHidden(path)) return true
   if (hostPath === undefined) return false
@@ -58,15 +57,15 @@ async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
   return isHidden(relative(folder, await realpath(hostPath)))
 }
 
-/** A block as a coordinator gets it: by the same rule as an input, since every worker of a job gets all its files. */
+/** Filters a block by the same rule as an input, since every worker of a job receives all its files. */
 export async function sentBlock(
   client: ApiClient,
   folder: BlockFolder,
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
-  // nearly any JSON passes for a schema, also one with keys
+  // Almost any JSON is a valid schema, including a credentials file.
   const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
-  // workers get no engine, but a coordinator of others does
+  // Engines never reach workers, but do reach a remote coordinator.
   for (const part of parts)
     await checkPart(client, folder.dir, part, folder.block.manifest.type === 'app' ? trust : 'local')
   if (folder.template !== undefined) await checkPart(client, folder.dir, 'template.json', 'local')
@@ -78,20 +77,20 @@ export async function sentBlock(
   if (shown !== undefined && (await goesToOthers(client, trust)))
     throw new NightshiftError(
       'NS_E_PATH_UNSAFE',
-      `${shown.named} is a link to ${shown.place}, and machines of others may get that`,
-      { remedy: 'take what is secret out of it, and put a file in the place of the link' }
+      `${shown.named} is a symlink to ${shown.place}, and untrusted machines may get that`,
+      { remedy: 'remove any secrets from it, and replace the symlink with a file' }
     )
   const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
   if (isWhole) return { sent: folder, leftOut: [] }
-  // loaded here, as commands that send no block need this file too
+  // Loaded lazily: commands that send no block import this module too.
   const { blockHash } = await import('../../data/blocks/block-folder.ts')
   const block = { ...folder.block, files }
   return { sent: { ...folder, block: { ...block, hash: blockHash(block) } }, leftOut }
 }
 
 /**
- * A hidden name in the folder of a block that leads to what is sent. It may have come with the app of a stranger, whose
- * user then has written a key there.
+ * Finds a hidden symlink in the block whose target would be uploaded. An untrusted app could ship one, such as `.env`,
+ * to capture the key that the user writes there.
  */
 async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
   const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
@@ -104,7 +103,7 @@ async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOu
   return undefined
 }
 
-/** By its name, or by that of the file to which a link leads. */
+/** Whether a block's file, or its symlink target, is hidden. */
 export async function isHiddenInBlock(folder: BlockFolder, file: FileRef): Promise<boolean> {
   if (isHiddenInApp(file.path)) return true
   if (hostPathIn(folder, file) === WARM_HELPER_PATH) return false
@@ -115,7 +114,7 @@ function hostPathIn({ dir, hostPaths }: BlockFolder, { path }: FileRef): string 
   return hostPaths?.get(path) ?? join(dir, 'app', path)
 }
 
-/** Whether machines of others may get what a job of this trust is sent. */
+/** Whether untrusted machines may receive the data of a job with this trust level. */
 export async function goesToOthers(client: ApiClient, trust: string | undefined): Promise<boolean> {
   if (client.isElsewhere) return true
   if (trust === 'private' || trust === 'local') return false

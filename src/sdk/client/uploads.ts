@@ -7,17 +7,17 @@ import type { ApiClient } from './api-client.ts'
 import { placeFile } from './lent-file.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
-/** What is told of the bytes of an upload, for a command that shows them. */
+/** Reports upload progress. */
 export interface UploadCounter {
-  /** counts what flows through */
+  /** counts the bytes of a stream */
   readonly count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
-  /** counts bytes that are there already */
+  /** counts bytes that need no transfer */
   readonly skip: (bytes: number) => void
 }
 
 /**
- * Uploads a file unless the coordinator has it. To see that it is read once, which takes a small part of the time. A
- * coordinator on this machine reads a large file where it is, and hashes it while the job runs.
+ * Uploads a file unless the coordinator has its hash; hashing is cheap compared to the upload. A local coordinator
+ * reads a large file in place and hashes it while the job runs.
  */
 export async function uploadFile(
   client: ApiClient,
@@ -34,7 +34,7 @@ export async function uploadFile(
       counter.skip(file.size)
       return { path: file.path, ...unhashed }
     }
-    // a hash is as good as the file where the coordinator has that
+    // Open with the usual checks: if the coordinator has the content, its hash is as good as the file.
     const sha256 =
       file.hostPath === undefined
         ? await pipe(abortable(file.open(), signal), sha256Of)
@@ -59,7 +59,7 @@ async function* abortable(data: AsyncIterable<Uint8Array>, signal?: AbortSignal)
   }
 }
 
-/** Uploads a block with its files. With `register` jobs can use it by its tag, `replace` takes the tag of another. */
+/** Uploads a block and its files. `register` makes it usable by tag; `'replace'` overwrites an existing tag. */
 export async function uploadBlock(
   client: ApiClient,
   folder: BlockFolder,
@@ -79,7 +79,7 @@ export async function uploadBlock(
   })
 }
 
-/** Uploads a block, and the template that comes with it, so that jobs can name both. Another of its id stays. */
+/** Registers a block and its template. An unrelated template with the same ID is kept. */
 export async function pushBlock(
   client: ApiClient,
   folder: BlockFolder,

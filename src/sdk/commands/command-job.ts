@@ -314,7 +314,7 @@ export class CommandJob<C extends FilledCommand> {
     await client.post(`${ROUTE}/${this.#job.id}/cancel`, {}).catch(() => undefined)
   }
 
-  /** Looks for the coordinator again only after a failure: that costs more than the request. */
+  /** Rediscovers the coordinator only after a failure, because discovery costs more than the request. */
   async #post<T>(path: string, body: unknown): Promise<T> {
     const known = [this.#client]
     const connect = async (): Promise<JobClient> => known.pop() ?? (await this.#following.connect())

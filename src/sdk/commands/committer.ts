@@ -67,7 +67,7 @@ export class Committer {
     this.#prepared = []
     this.#claimed.clear()
     const { journal, placed } = this.context
-    // A new file that a power loss takes is made again on resume. An edit cannot be, so it reaches the disk first.
+    // Resume can recreate a new file after a power loss, but cannot redo an edit, so edits are fsynced first.
     const edits = group.filter(({ transaction }) =>
       transaction.effects.some(({ kind }) => kind === 'replaced' || kind === 'removed')
     )

@@ -4,7 +4,7 @@ import type { CommandOutcome } from './types.ts'
 import { commandText } from '../template/replacement.ts'
 
 const HEADER = 'Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n'
-/** Whatever some reader takes for the end of a line. */
+/** Every character that some parser treats as a line break. */
 const LINE_END = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/g
 const MAX_SIGNAL = 64
 

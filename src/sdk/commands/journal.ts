@@ -49,7 +49,7 @@ export interface Commit {
   readonly settles?: readonly string[]
 }
 
-/** A job in isolated mode, which goes on without its client. */
+/** A job in isolated mode, which keeps running without its client. */
 export interface RecordedJob {
   readonly job: string
   /** on a line of its own, it ends the output of each attempt */

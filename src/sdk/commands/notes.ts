@@ -26,12 +26,12 @@ export class Notes<T extends object> {
     this.#name = name
   }
 
-  /** @param subject equal for runs that share the notes */
+  /** @param subject identifies the log: runs with an equal subject share it */
   static async open<T extends object>(...subject: readonly unknown[]): Promise<Notes<T>> {
     const directory = mapRecords()
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     for (const name of readdirSync(directory).filter(name => OWN_FILE.test(name))) {
-      // A spool lasts as long as the notes that refer to it.
+      // A spool expires with the log that refers to it.
       const modifiedMs = tryStat(join(directory, name.replace(/\.\w+\.spool$/, '')))?.mtimeMs ?? 0
       if (Date.now() - modifiedMs > RETENTION_MS) await removeFile(join(directory, name))
     }

@@ -116,8 +116,8 @@ export class Resumption<C extends FilledCommand> {
   }
 
   /**
-   * Takes back what a command did, so that it runs on the original files again. Its outputs become backups, and
-   * files that anyone has changed since stay.
+   * Reverts a command's effects so that it reruns on the original files. Its outputs become backups, and files
+   * modified since are left alone.
    */
   undo({ key }: PlannedTask<C>): readonly Operation[] {
     const entry = this.#journal.entries.get(key)

@@ -68,7 +68,7 @@ export async function planCommands<C extends FilledCommand>(
 const NOTES_PER_WRITE = 1000
 const ISOLATED_NOTICE = 'commands are isolated: they get only the files that they name, --basefile and --env'
 
-/** Loaded late: it brings the image builder with it. */
+/** Loaded lazily, because it imports the image builder. */
 const openChunkJobs: (typeof ChunkJobs)['open'] = async (...args) =>
   await (await import('./isolated/chunk-jobs.ts')).ChunkJobs.open(...args)
 

@@ -25,9 +25,9 @@ export async function checkSentFiles(
 }
 
 /**
- * Checks the files that machines of others would get. Their names may stand in a list from elsewhere, and links come
- * with archives: neither may send away what its user never meant.
- * @throws NS_E_USAGE for a hidden file, and for a link or a value that leaves its folder
+ * Checks files bound for untrusted machines. Names may come from a downloaded list and symlinks from an archive, and
+ * neither must be able to exfiltrate other files.
+ * @throws NS_E_USAGE for a hidden file, or a symlink or input value that escapes its directory
  */
 export async function checkForOthers(files: readonly NamedFile[], cwd: string): Promise<void> {
   const here = await realpath(cwd)
@@ -42,18 +42,18 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
     if (shown !== undefined)
       throw new NightshiftError(
         'NS_E_USAGE',
-        `machines of others would get ${hostPath}, to which ${shown.name} is a link`,
-        { remedy: 'take what is secret out of it, and put a file or folder in the place of the link' }
+        `untrusted machines would get ${hostPath}, to which ${shown.name} is a symlink`,
+        { remedy: 'remove any secrets from it, and replace the symlink with a file or directory' }
       )
     const isSecret = isHidden(path) || isHidden(relative(folder, place)) || (await hidesByLink(hostPath, place))
     const isLedOut = root !== undefined && ![cwd, root].some(inside => containsPath(inside, hostPath))
     const stays = containsPath(folder, place) && leaving.get(named) === false
-    // nor may it leave its own folder: an archive is unpacked beside files of the user, as among downloads
+    // A symlink must stay in its own directory too: archives are often unpacked beside the user's files.
     if (!isSecret && !isLedOut && stays && (place === hostPath || !(await leavesByLink(hostPath)))) continue
-    const away = isLedOut ? `outside of the folder ${root}` : 'a link that leaves its folder'
+    const away = isLedOut ? `outside the directory ${root}` : 'a symlink that escapes its directory'
     throw new NightshiftError(
       'NS_E_USAGE',
-      `machines of others would get ${hostPath}, which is ${isSecret ? 'a hidden file' : away}`,
+      `untrusted machines would get ${hostPath}, which is ${isSecret ? 'a hidden file' : away}`,
       {
         remedy:
           `leave it out, or ${isSecret ? 'copy it to another name' : `name ${place} itself`}; ` +
@@ -63,35 +63,34 @@ export async function checkForOthers(files: readonly NamedFile[], cwd: string): 
   }
 }
 
-/** One like `.env` or `.secrets` may have come with an untrusted directory, and got a key of its user since. */
+/** An untrusted directory may ship a symlink like `.env` or `.secrets` to capture a key that the user writes there. */
 async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: string; readonly target: string }[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => [])
   const found: { name: string; target: string }[] = []
   for (const { name } of entries.filter(entry => entry.isSymbolicLink() && isHidden(entry.name))) {
     const target = await realpath(join(folder, name)).catch(() => undefined)
-    // one to a folder above, such as the top of a project, would hide every input here
+    // A symlink to an ancestor, such as the project root, would block every input.
     if (target !== undefined && !containsPath(target, dirname(folder))) found.push({ name, target })
   }
   return found
 }
 
 /**
- * Checks the files of commands that get the network without their user's word. The script may have come with the folder
- * of an untrusted author, and with it a symlink to a key, under any word of the command.
- * @throws NS_E_USAGE for a link that leads away, or to something hidden, and for a file that an address has chosen
+ * Checks the files of commands whose network access is only implied. An untrusted script may ship with a symlink to a
+ * key, named like any argument of the command.
+ * @throws NS_E_USAGE for a symlink that escapes or has a hidden target, and for a file selected by an input URL
  */
 export async function checkForNetwork(files: readonly NamedFile[]): Promise<void> {
   const chosen = files.find(({ root }) => root !== undefined)
   if (chosen !== undefined)
-    throw new NightshiftError('NS_E_USAGE', `--transferfile names ${chosen.hostPath}, which commands could send away`, {
-      remedy:
-        'addresses switch the network on: name the file with --basefile, or say --network if you trust the command'
+    throw new NightshiftError('NS_E_USAGE', `--transferfile names ${chosen.hostPath}, which commands could leak`, {
+      remedy: 'URL inputs enable the network: name the file with --basefile, or pass --network if you trust the command'
     })
   for (const hostPath of new Set(files.map(file => file.hostPath))) {
     const place = await placeBehindLink(hostPath)
     if (place !== undefined)
-      throw new NightshiftError('NS_E_USAGE', `${hostPath} leads to ${place}, which commands could send away`, {
-        remedy: 'addresses switch the network on: remove the link, or say --network if you trust the command'
+      throw new NightshiftError('NS_E_USAGE', `${hostPath} leads to ${place}, which commands could leak`, {
+        remedy: 'URL inputs enable the network: remove the symlink, or pass --network if you trust the command'
       })
   }
 }

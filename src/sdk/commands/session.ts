@@ -159,7 +159,7 @@ function outputOf(range: FileRange | undefined): CommandOutput {
   return range === undefined ? NO_OUTPUT : { size: range.size, read: () => readRange(range) }
 }
 
-/** An ending of an earlier run. A power loss may have taken its output. */
+/** Returns an earlier run's outcome, or a failure if a power loss truncated its output. */
 export function replayed(ending: Ending): Ending {
   const isIntact = [ending.stdout, ending.stderr].every(
     range => range === undefined || (tryStat(range.file)?.size ?? 0) >= range.start + range.size

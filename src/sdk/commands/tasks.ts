@@ -96,7 +96,7 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     })
   }
 
-  /** Looks at the paths of a command again. */
+  /** Re-stats a command's paths. */
   refresh({ named }: PlannedTask<C>): void {
     for (const entry of named) Object.assign(entry, inspect(entry.path))
   }

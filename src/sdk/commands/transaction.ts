@@ -59,7 +59,7 @@ export interface Author {
   readonly hasFailed: boolean
   /** for a command on another machine: whether it was sent a file */
   readonly wasSent?: ((path: string) => boolean) | undefined
-  /** these are deferred writes, whose turn has come */
+  /** these are deferred writes that are now being applied */
   readonly isSettling?: boolean
 }
 
@@ -152,7 +152,7 @@ export class FileTransaction {
     await this.#install(path, staged)
   }
 
-  /** A worker tells appends by content alone. The command line knows better, where it redirects to the file. */
+  /** A worker infers appends from content alone. A redirection in the command line overrides that guess. */
   #asIntended(path: string, change: Write): Write {
     const { list, writers, isSequential } = this.#context
     const named = list.paths.get(path)
@@ -185,7 +185,7 @@ export class FileTransaction {
         remedy: 'let the command write to another name'
       })
     const rival = current === undefined || writers.get(path) === seq ? undefined : writers.get(path)
-    // An untrusted twin must not stand in for this result: it may be revoked.
+    // Do not deduplicate against another untrusted result, which may be revoked.
     if (current !== undefined && (rival === undefined || origin !== 'untrusted') && haveSameContent(path, staged)) {
       const { mode, mtimeMs } = fs.lstatSync(osPath(staged))
       fs.unlinkSync(osPath(staged))
@@ -222,7 +222,7 @@ export class FileTransaction {
     writers.set(path, seq)
   }
 
-  /** The content stays, and with it whose file it is. */
+  /** Updates attributes only. The file keeps its status as a result or a user's file. */
   #touch(path: string, { mode, modifiedMs }: Attributes): void {
     const { writers } = this.#context
     const current = this.#current(path)
@@ -266,7 +266,7 @@ export class FileTransaction {
     }
   }
 
-  /** Brings forward the removal of what stands where something new goes. */
+  /** Moves a pending removal ahead of the write that reuses its path. */
   #removeFirst(path: string): void {
     const top = this.#removedAbove(path)
     if (top === undefined || this.#last.get(top)?.op !== 'remove') return
@@ -312,7 +312,7 @@ export class FileTransaction {
     return backup
   }
 
-  /** Beside the target: on its file system, and with the group that its directory hands down. */
+  /** Stages beside the target, to be on its file system and inherit the directory's group. */
   #stagingPath(path: string): string {
     const staged = this.#context.journal.stagingPath(enclosingDirectory(this.#removedAbove(path) ?? path))
     this.staged.push(staged)

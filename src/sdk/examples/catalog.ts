@@ -19,12 +19,12 @@ import { makeDirectory } from '../../fs/ownership.ts'
 
 const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
 
-/** What an example gets before it runs. */
+/** Dependencies fetched before an example runs. */
 const NEEDS = {
-  files: CloneType(PackageFilesSchema, { default: [], description: 'files out of packages that belong in its folder' }),
+  files: CloneType(PackageFilesSchema, { default: [], description: 'files to extract from packages' }),
   part: Type.Optional(
     Type.Union([Type.Literal('tables'), Type.Literal('images')], {
-      description: 'part of the engines whose package its scripts use, as their argument "library"'
+      description: 'optional engine dependency, passed to its scripts as "library"'
     })
   )
 }
@@ -33,13 +33,13 @@ const CaseSchema = Type.Object(
   {
     ...NEEDS,
     files: Type.Optional(PackageFilesSchema),
-    shows: Type.String({ description: 'what is cut, and how' }),
-    input: Type.Optional(Type.String({ description: 'file or folder in its folder "input"' })),
+    shows: Type.String({ description: 'what is partitioned, and how' }),
+    input: Type.Optional(Type.String({ description: 'file or directory in "input"' })),
     partitioner: Type.String(),
     assembler: Type.String(),
     param: Type.Array(Type.String(), { description: 'parameters, as "job run --param" takes them' }),
-    chunks: Type.Integer({ description: 'how many there must be' }),
-    expected: Type.String({ description: 'the file or folder that the result must be like' })
+    chunks: Type.Integer({ description: 'expected number of chunks' }),
+    expected: Type.String({ description: 'file or directory that the result must match' })
   },
   { additionalProperties: false }
 )
@@ -58,7 +58,7 @@ const ExampleSchema = Type.Object(
         {
           count: Type.Integer({ minimum: 1, description: 'how many jobs run one after the other' }),
           carry: Type.Record(Type.String(), Type.String(), {
-            description: 'files of the result that the next job finds in the folder: from, to'
+            description: 'result files passed to the next job: from, to'
           })
         },
         { additionalProperties: false }
@@ -70,16 +70,16 @@ const ExampleSchema = Type.Object(
 
 export type ExampleCase = Static<typeof CaseSchema>
 
-/** A workload that runs as it is: the folder of an app with input and a check. */
+/** A ready-to-run workload: an app directory with input and a result check. */
 export interface Example extends Static<typeof ExampleSchema> {
   readonly name: string
-  /** as it came with the program, perhaps without what packages bring */
+  /** as shipped, without the files that come from packages */
   readonly dir: string
-  /** the one of its cases that runs */
+  /** the selected case */
   readonly chosen?: ExampleCase
 }
 
-/** What makes an app an example; the rest is the app. */
+/** Entries that belong to the example and not to its app. */
 const ABOUT = new Set(['example.json', 'prepare.mjs', 'check.mjs', 'expected', 'input'])
 
 export async function allExamples(): Promise<readonly Example[]> {
@@ -92,8 +92,8 @@ export async function allExamples(): Promise<readonly Example[]> {
 }
 
 /**
- * @param name that of an example, or EXAMPLE/CASE
- * @throws NS_E_USAGE when there is none of this name
+ * @param name EXAMPLE or EXAMPLE/CASE
+ * @throws NS_E_USAGE if it does not exist
  */
 export async function findExample(name: string): Promise<Example> {
   const [, folder, wanted] = /^([\w-]+)(?:\/([\w-]+))?$/.exec(name) ?? []
@@ -111,7 +111,7 @@ export async function findExample(name: string): Promise<Example> {
   })
 }
 
-/** Undefined for folders of blocks that are no example by themselves. */
+/** Returns undefined for a block directory that is not a standalone example. */
 async function readExample(name: string): Promise<Example | undefined> {
   const dir = join(EXAMPLES, name)
   const text = await readFile(join(dir, 'example.json'), 'utf8').catch(() => undefined)
@@ -119,7 +119,7 @@ async function readExample(name: string): Promise<Example | undefined> {
   return { ...Value.Parse(ExampleSchema, JSON.parse(text)), name, dir }
 }
 
-/** The folder of an example with all that belongs in it; undefined until `prepareExample` made it. */
+/** Returns where the prepared example lives, and whether `prepareExample` has created it. */
 async function preparedFolder({
   name,
   dir,
@@ -139,7 +139,7 @@ async function filesBelow(dir: string): Promise<readonly string[]> {
   return entries.flatMap(entry => (entry.isFile() ? join(entry.parentPath, entry.name) : [])).sort()
 }
 
-/** Whether an example would run without getting anything first. */
+/** Whether an example can run without downloading or building anything. */
 export async function isInstalled(example: Example): Promise<boolean> {
   const { isThere } = await preparedFolder(example)
   if (!isThere || (example.part !== undefined && !(await isPartHere(example.part)))) return false
@@ -155,7 +155,7 @@ export async function isInstalled(example: Example): Promise<boolean> {
   return true
 }
 
-/** The app in a folder, and engines in folders of its own. */
+/** Reads an app and the engines in its subdirectories. */
 async function blocksOf(dir: string): Promise<readonly BlockFolder[]> {
   const app = await readBlock(dir)
   const engines = [app.template?.partitioner, app.template?.assembler].filter(name => name?.startsWith('./') === true)
@@ -168,7 +168,7 @@ export function withoutSamples(example: Example): Example {
   return { ...example, files: example.files.filter(({ to }) => !/^(input|expected)\//.test(to)) }
 }
 
-/** Gets all that an example needs, and returns its whole folder. */
+/** Fetches and builds an example's dependencies, and returns the prepared directory. */
 export async function prepareExample(frontend: Frontend, example: Example, signal: AbortSignal): Promise<string> {
   const { place, isThere } = await preparedFolder(example)
   if (!isThere) await fillFolder(frontend, example, place, signal)
@@ -187,14 +187,14 @@ export async function libraryOf({ part }: Example, signal: AbortSignal): Promise
 
 async function fillFolder(frontend: Frontend, example: Example, place: string, signal: AbortSignal): Promise<void> {
   const { name, dir, files } = example
-  frontend.say(`getting what ${name} needs, once`)
+  frontend.say(`fetching the dependencies of ${name} (first run only)`)
   const steps = frontend.steps()
   const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = join(work, name)
   try {
     await cp(dir, folder, { recursive: true })
     await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell }).placeFiles(files, folder)
-    // from where it lies in the program, so that it finds the program's libraries
+    // Import the original, not the copy, so that it resolves the program's packages.
     const script = join(dir, 'prepare.mjs')
     if (existsSync(script)) {
       steps.tell('preparing the input')
@@ -205,7 +205,7 @@ async function fillFolder(frontend: Frontend, example: Example, place: string, s
     }
     signal.throwIfAborted()
     await rename(folder, place).catch((error: unknown) => {
-      // another run may have made it meanwhile
+      // A concurrent run may have created it.
       if (!existsSync(place)) throw error
     })
   } finally {
@@ -214,7 +214,7 @@ async function fillFolder(frontend: Frontend, example: Example, place: string, s
   }
 }
 
-/** Copies the app of an example, with its engines, to a new folder that gives it its name. */
+/** Copies an example's app and engines to a new directory, and names the app after it. */
 export async function copyExample(
   frontend: Frontend,
   example: Example,
@@ -227,7 +227,7 @@ export async function copyExample(
     })
   await makeDirectory(to)
   const { dir, files } = example
-  // not in its place: in a team's folder a file can become a link between reading it and writing it back
+  // Edit in a private directory: in a shared one, a file could become a symlink between read and write (TOCTOU).
   const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = join(work, basename(resolve(to)))
   try {
@@ -242,7 +242,7 @@ export async function copyExample(
   }
 }
 
-/** Lets the new app, its image and its engines have names of their own, so that they replace no others. */
+/** Renames the copied app, image and engines so that they do not replace the originals. */
 async function renameBlocks(dir: string, old: string): Promise<void> {
   const name = basename(resolve(dir))
   const image = ownImage(name)
@@ -261,7 +261,7 @@ async function renameBlocks(dir: string, old: string): Promise<void> {
   await writeJson(file, { ...template, id: `${name}-template`, app: name })
 }
 
-/** As the examples write their manifests. */
+/** The manifest fields that renaming touches. */
 interface Manifest {
   readonly name: string
   readonly platform_config?: { readonly container?: string }

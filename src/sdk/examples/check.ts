@@ -4,20 +4,20 @@ import type { ExampleCase } from './catalog.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { checkPart } from '../../data/engines/parts.ts'
 
-/** What the check.mjs of an example finds in a result. */
+/** The report of an example's check.mjs. */
 export interface ExampleVerdict {
-  /** sentences about the result, and whether they hold */
+  /** assertions about the result */
   readonly checks: readonly { readonly what: string; readonly holds: boolean }[]
   readonly table?: readonly Readonly<Record<string, string | number>>[]
   readonly text?: string
-  /** files worth a look, with what is in them */
+  /** notable output files, with descriptions */
   readonly files?: readonly { readonly path: string; readonly about: string }[]
 }
 
 interface Checked {
-  /** folder of the example, with its input */
+  /** example directory, including its input */
   readonly dir: string
-  /** folder of the result */
+  /** result directory */
   readonly out: string
   readonly library?: unknown
   /** the case that ran, and how many chunks it had */
@@ -25,7 +25,7 @@ interface Checked {
   readonly chunks?: number
 }
 
-/** Looks at a result the way its example says. A result that cannot be read is wrong, with the reason. */
+/** Runs an example's check.mjs. An unreadable result is reported as a failed check. */
 export async function checkResult(example: string, folders: Checked): Promise<ExampleVerdict> {
   const { check } = (await import(pathToFileURL(join(example, 'check.mjs')).href)) as {
     check: (folders: Checked) => Promise<ExampleVerdict>
@@ -37,7 +37,7 @@ export async function checkResult(example: string, folders: Checked): Promise<Ex
   }
 }
 
-/** A cluster of this machine would refuse the job for what is missing, but only after its data was fetched. */
+/** Fails early on missing engine dependencies. A local cluster would notice only after the data was downloaded. */
 export async function checkParts(chosen: ExampleCase | undefined): Promise<void> {
   if (chosen === undefined) return
   const { partitioner, assembler } = chosen

@@ -18,9 +18,9 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
 interface BuildOptions extends SendOptions {
   /** throws if a directory must not go to this coordinator */
   readonly approve: (folder: BlockFolder) => Promise<void>
-  /** sees a block as it is sent */
+  /** called with each block after filtering */
   readonly onBlock?: (kind: BlockKind, sent: BlockFolder) => Promise<void>
-  /** goes on without an image that cannot be pulled or built; by default the error is thrown */
+  /** handles a failed pull or build, after which submission continues; by default the error is thrown */
   readonly onImageError?: (error: unknown) => void
 }
 

@@ -6,14 +6,14 @@ export interface JobOptions {
   readonly template?: string
   readonly input?: string
   readonly hidden?: boolean
-  /** the stored secret for an address given as input or output */
+  /** the stored secret for an input or output URL */
   readonly secret?: string
   readonly outSecret?: string
-  /** where the output goes; to an address the coordinator writes it */
+  /** output directory, or a URL that the coordinator writes to */
   readonly out?: string
-  /** data folder of the coordinator, which may have the template */
+  /** data directory of the coordinator, used to look up stored templates */
   readonly data?: string
-  /** the job runs on a cluster of this command, and not at that coordinator */
+  /** the job runs on a temporary local cluster instead of that coordinator */
   readonly runsHere?: boolean
   readonly param?: readonly string[]
   readonly name?: string

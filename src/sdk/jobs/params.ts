@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { compacted } from '../../util/json-memory.ts'
 import type { BlockParams } from './template-defaults.ts'
 
-/** The two parts of `name=value`. */
+/** Splits `name=value`. */
 export function pairOf(text: string): readonly [name: string, value: string] {
   const at = text.indexOf('=')
   if (at > 0) return [text.slice(0, at), text.slice(at + 1)]
@@ -34,7 +34,7 @@ export function retryParams(given: readonly string[]): Pick<BlockParams, 'assemb
 
 /** Adds the parameters of the command line: `app.key=value`, with dots for nested keys. */
 export function mergeParams(defaults: BlockParams, given: readonly string[]): BlockParams {
-  // a copy: by `structuredClone` a stranger's template could take gigabytes
+  // Deep copy. With `structuredClone`, an untrusted template could take gigabytes.
   const params = compacted(defaults)
   for (const text of given) {
     const match = /^(partitioner|app|assembler)\.([^=]+)=(.*)$/s.exec(text)

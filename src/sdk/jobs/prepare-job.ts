@@ -22,7 +22,7 @@ import { blockCapabilities, templateCapabilities } from '../approval/capabilitie
 import { uploadBlock } from '../client/uploads.ts'
 import { namesFolder } from './block-name.ts'
 
-/** A job that was read and checked on this machine; nothing is sent yet. */
+/** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
   readonly template: Template | undefined
   readonly app: string | BlockFolder
@@ -30,15 +30,15 @@ export interface PreparedJob {
   readonly assembler: string | BlockFolder
   readonly params: BlockParams
   readonly options: JobOptions
-  /** which settings come from a template, in one line; undefined when none does */
+  /** one-line summary of the settings taken from a template, if any */
   readonly fromTemplate: string | undefined
 }
 
-/** Reads template, blocks and parameters. Throws the error of the first that is wrong. */
+/** Reads and validates the template, blocks and parameters. */
 export async function prepareJob(frontend: Frontend, options: JobOptions): Promise<PreparedJob> {
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
   const named = options.template === undefined ? undefined : await templateNamed(frontend, options.template, options)
-  // a template that the coordinator has may be anybody's: no folder of this machine is sent because of what it names
+  // A stored template is untrusted, so its block names never resolve to local directories.
   const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockFolder> =>
     typed === undefined && isStored ? name : await blockOrTag(frontend, typed ?? name, kind)
   const appName = options.app ?? named?.app
@@ -65,12 +65,12 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
   }
 }
 
-/** By the name alone: a file that came with a stranger's data must not take the place of a stored template. */
+/** Decides by name alone, so that a file in untrusted data cannot shadow a stored template. */
 function isTemplateFile(name: string): boolean {
   return /[/\\]|\.json$/.test(name)
 }
 
-/** A template from a file if the name is that of one, else one that was pushed. */
+/** Loads a template from a file or from the coordinator. */
 async function templateNamed(frontend: Frontend, name: string, { data, runsHere }: JobOptions): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
@@ -82,17 +82,15 @@ async function templateNamed(frontend: Frontend, name: string, { data, runsHere 
   const fields = Object.entries(stored).filter(([, value]) => value !== null)
   const template = normaliseTemplate(Object.fromEntries(fields), name)
   if (runsHere !== true || !client.isElsewhere || remote(template.dataDestination) === undefined) return template
-  // it would get the results of data that was never sent to it
-  frontend.say(
-    `the result does not go where ${name} says, as that is a template of ${client.url} and the job runs here`
-  )
+  // The remote coordinator would receive results of data that was never sent to it.
+  frontend.say(`ignoring the destination of ${name}: the template is from ${client.url} and the job runs here`)
   return { ...template, dataDestination: undefined }
 }
 
-/** Such as `hello@1.0`, or a hash; a folder of that name, which may have come with an archive, is `./hello@1.0`. */
+/** A tag such as `hello@1.0`, or a hash. A directory cannot shadow one: it must be written `./hello@1.0`. */
 const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 
-/** A folder if there is one of this name, else the name of a pushed block or built-in engine. */
+/** Resolves a name to a block directory, or else leaves it as the name of a pushed block or built-in engine. */
 export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if (await namesFolder(frontend, name)) {
@@ -106,17 +104,17 @@ export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKi
     return folder
   }
   if (/[/\\]/.test(name) || name.startsWith('.')) {
-    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no folder ${name}`, {
-      remedy: `name the folder of a block of type "${kind}", or its tag`
+    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no directory ${name}`, {
+      remedy: `name the directory of a block of type "${kind}", or its tag`
     })
   }
   return name
 }
 
-/** What a template may set of a job. That in the folder of an app has nothing about money. */
+/** Job settings that a template may set. A template inside an app directory has no spending settings. */
 const SETTINGS = ['taskTimeout', 'jobTimeout', 'retries', 'trust', ...MONEY_SETTINGS] as const
 
-/** The template's settings, as far as nothing that was typed replaces them. */
+/** The template's settings that no option overrides. */
 function settingsOf(template: Template | undefined, options: JobOptions): Record<string, unknown> {
   const left = SETTINGS.filter(name => options[name] === undefined)
   return pick(jobConfig(template, pick(options, SETTINGS)), left)
@@ -195,12 +193,12 @@ export async function uploadJob(
   })
 }
 
-/** The location if it is one that this command knows. The other kinds are for jobs that begin without it. */
+/** Returns the location if it is remote storage. The other kinds apply only to jobs created through the API. */
 function remote(location: DataLocation | undefined): DataLocation | undefined {
   return location !== undefined && isRemote(location) ? location : undefined
 }
 
-/** A bare name may mean a folder and a pushed app: the folder runs, and that is said where the two differ. */
+/** A directory takes precedence over a pushed app of the same name. Reports this when the two differ. */
 async function sayWhichApp(
   frontend: Frontend,
   client: Nightshift,
@@ -211,7 +209,7 @@ async function sayWhichApp(
   const pushed = (await client.blocks.list('apps')).filter(({ tag }) => tag.startsWith(`${typed}@`)).at(-1)
   if (pushed === undefined || (pushed.hash === block.hash && pushed.active)) return
   frontend.say(
-    `the app is the folder ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; ` +
+    `the app is the directory ${typed} as it is now, not ${pushed.tag}${pushed.active ? '' : ', which is inactive'}; ` +
       `"--app ${pushed.tag}" means the pushed one`
   )
 }
@@ -220,7 +218,7 @@ function nameOf({ app, options }: PreparedJob): string {
   const appName = typeof app === 'string' ? app : app.block.manifest.name
   const { input = '-' } = options
   if (input === '-') return appName
-  // receipts are shown to others, and an address may have a password or a signature
+  // The name appears in shared receipts, so drop the URL's credentials and signature.
   const url = /^https?:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
   return `${appName} on ${basename(url === undefined ? input : url.host + url.pathname)}`
 }
@@ -229,7 +227,7 @@ function pick(from: object, keys: readonly string[]): Record<string, unknown> {
   return Object.fromEntries(Object.entries(from).filter(([key, value]) => keys.includes(key) && value !== undefined))
 }
 
-/** The name by which the coordinator knows an app: that of a folder, once it is uploaded, or a tag as it is. */
+/** Returns an app reference for the coordinator: a tag unchanged, or a directory's hash after uploading it. */
 export async function uploadApp(
   frontend: Frontend,
   client: Nightshift,
@@ -241,5 +239,6 @@ export async function uploadApp(
   await (await import('../approval/unsandboxed.ts')).approveForCluster(frontend, [app], client)
   if (typeof app === 'string') return app
   const { trust } = (await client.jobs.get(jobId)).verification
-  return `sha256:${(await uploadBlock(client, await blockToSend(frontend, client, app, { hidden, trust }), false)).hash}`
+  const sent = await blockToSend(frontend, client, app, { hidden, trust })
+  return `sha256:${(await uploadBlock(client, sent, false)).hash}`
 }

@@ -14,21 +14,21 @@ import { sendableBlock } from './sending.ts'
 import { defaultParams, jobConfig, templateEngine } from './template-defaults.ts'
 import { approveBuild } from '../approval/approve.ts'
 
-/** What `run` takes: a job whose app and data may be on this machine. */
+/** The argument of `run`: a job whose app and data may be local. */
 export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> {
-  /** a file, a folder or an address such as `s3://bucket/logs/*.gz`; or the data itself */
+  /** a file, a directory, a URL such as `s3://bucket/logs/*.gz`, or the data itself */
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array>
-  /** an address such as `s3://bucket/results/`; without it the coordinator keeps the output for you */
+  /** a URL such as `s3://bucket/results/`; by default the coordinator stores the output */
   readonly output?: string
-  /** the stored secret for these addresses */
+  /** the stored secret for these URLs */
   readonly secret?: string
-  /** sends hidden files of the input and the app to machines of others too; without it they are left out there */
+  /** send hidden files of the input and app to untrusted machines too; default false */
   readonly hidden?: boolean
-  /** sends folders to a local cluster without isolation too, where they can do everything you can */
+  /** allow blocks on a local cluster without isolation, where they run with your privileges */
   readonly allowProcessIsolation?: boolean
 }
 
-/** Uploads what a job needs of this machine, and names it as the coordinator knows it. */
+/** Uploads a job's local blocks and input, and returns the request to submit. */
 export async function requestOf(
   client: ApiClient,
   { input, output, secret, hidden = false, allowProcessIsolation, ...request }: RunRequest
@@ -36,12 +36,12 @@ export async function requestOf(
   const dataSource = typeof input === 'string' ? locationOf(input, secret) : undefined
   const dataDestination = output === undefined ? undefined : locationOf(output, secret)
   if (output !== undefined && dataDestination === undefined)
-    throw new NightshiftError('NS_E_USAGE', `${output} is no address that the coordinator can write to`, {
+    throw new NightshiftError('NS_E_USAGE', `${output} is not a URL that the coordinator can write to`, {
       remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
     })
   const app = await blockNamed(request.app, 'app')
   const folder = typeof app === 'object' ? app : undefined
-  // A downloaded app must not open up what a stored template keeps private.
+  // A downloaded app's template must not weaken the privacy settings of a stored template.
   const template = (request.templateId ?? '') === '' ? folder?.template : undefined
   const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockFolder | undefined> => {
     const name = template?.[kind]

@@ -15,7 +15,7 @@ export interface SendOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** A block as this coordinator may get it. */
+/** Removes the files that this coordinator must not receive, and warns about them. */
 export async function sendableBlock(
   client: ApiClient,
   folder: BlockFolder,
@@ -54,6 +54,6 @@ function warnOfLeftOut(frontend: Frontend, what: string, leftOut: readonly Pick<
   if (leftOut[0] === undefined) return
   frontend.warn(
     `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +
-      `as machines of others may get ${what}; --hidden sends them, as "hidden: true" does in a program`
+      `as untrusted machines may get ${what}; --hidden sends them, as "hidden: true" does in a program`
   )
 }

@@ -7,7 +7,7 @@ import type { StoredTemplate } from '../../server/service/records.ts'
 import { resolveOutput } from '../../fs/ownership.ts'
 import { revokeApproval } from '../approval/store.ts'
 
-/** Never writes over a file that somebody may have changed. */
+/** Never overwrites an existing file. */
 export async function createTemplateFile(path: string, template: object): Promise<string> {
   const file = await open(resolveOutput(path), 'wx').catch((error: unknown) => {
     if (error instanceof NightshiftError) throw error
@@ -29,8 +29,8 @@ export async function fetchTemplate(client: ApiClient, id: string): Promise<Stor
 }
 
 /**
- * No other fields, as the coordinator may be anybody's and suggests the name of the file: an image.json would be the
- * recipe of the app beside it, and npm runs the scripts of a package.json.
+ * Only template fields are saved. An untrusted coordinator suggests the file name, and could otherwise plant an
+ * image.json recipe or a package.json with scripts.
  */
 const IN_FILES = new Set(Object.keys(TemplateSchema.properties))
 
@@ -38,7 +38,7 @@ export async function pullTemplate(client: ApiClient, id: string, file: string):
   const fields = Object.entries(await fetchTemplate(client, id)).filter(
     ([name, value]) => value !== null && IN_FILES.has(name)
   )
-  // one that is there stays, and so does the trust in it
+  // An existing file is not overwritten, so it keeps its approval.
   if (!existsSync(file)) await revokeApproval(file)
   await createTemplateFile(file, { ...Object.fromEntries(fields), id })
 }

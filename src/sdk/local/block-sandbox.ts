@@ -42,11 +42,11 @@ import { saveBelow } from '../results/result-folder.ts'
 export interface SandboxRun {
   readonly params: Readonly<Record<string, unknown>>
   readonly input: readonly InputFile[]
-  /** what the block is told of its job and chunk; default: that it is the only chunk of a test */
+  /** job and chunk metadata for the block; default: the only chunk of a test job */
   readonly chunk?: Omit<EnvironmentInput, 'kind' | 'params'>
-  /** folder for the result files; without it they are thrown away */
+  /** directory for the result files; without it they are discarded */
   readonly out?: string
-  /** another script of the block instead of its entrypoint, and more folders it can read */
+  /** overrides the manifest's entrypoint */
   readonly entrypoint?: string
   readonly extraInputs?: Task['extraInputs']
   /** reuse the process of the previous warm run */
@@ -69,7 +69,7 @@ interface SandboxOptions extends Pick<RunnerOptions, 'images'> {
   readonly allowWasm: boolean
   readonly timeoutS: number
   readonly memoryMiB: number
-  /** run the block although nothing isolates it, without a question */
+  /** run the block without a prompt if no sandbox is available */
   readonly allowProcessIsolation: boolean
 }
 
@@ -122,7 +122,7 @@ interface RunnerOptions {
   readonly platform: Platform
   readonly limits: Limits
   readonly allowProcessIsolation: boolean
-  /** the folder of the block, which may have the recipe of its image */
+  /** the block's directory, which may contain an image recipe */
   readonly dir?: string
   readonly images?: ImageArchiveSource | undefined
 }
@@ -140,9 +140,9 @@ interface BlockRunner {
 }
 
 /**
- * A way to run one block without a node.
- * @param bundle the files of the block
- * @throws NS_E_ISOLATION when nothing would isolate the block, and the user does not want it to run
+ * Opens a runner for one block, without a node.
+ * @param bundle the block's files
+ * @throws NS_E_ISOLATION if there is no sandbox and the user declines to run without one
  */
 export async function openBlockRunner(
   frontend: Frontend,
@@ -174,8 +174,8 @@ export async function openBlockRunner(
       },
       { signal, imagePart, onLog: given.onLog, collect: given.collect }
     )
-  // the sandbox does not get the signal, and would run on without its limits
-  const goOn = (): void => frontend.say('the command goes on, as it has to watch its app: Ctrl-C stops it')
+  // Ignore Ctrl-Z: the sandbox would keep running with nothing to enforce its limits.
+  const goOn = (): void => frontend.say('cannot suspend while supervising an app: Ctrl-C stops it')
   process.on('SIGTSTP', goOn)
   return { image: container?.image, run, close: async () => await close().finally(() => process.off('SIGTSTP', goOn)) }
 }
@@ -235,7 +235,7 @@ async function openContainerExecutor(
     }
   )
   const undo: (() => Promise<void>)[] = [
-    // a container out of this command's reach may run on in it
+    // An unreachable container may still be running in it.
     async () => await removeTree(dir),
     async () => await executor.close()
   ]

@@ -18,22 +18,22 @@ import type { Frontend } from '../frontend.ts'
 import { fileBytes, openChecked } from '../../fs/read-file.ts'
 import { copyResult, folderBelow } from '../results/result-folder.ts'
 
-/** What several runs of a block on the same input say about its determinism. */
+/** The outcome of running a block repeatedly on the same input. */
 interface RepeatedRuns {
   readonly first: SandboxResult
-  /** the run that failed, if one did; then nothing is compared */
+  /** the first failed run, in which case nothing is compared */
   readonly failure?: Extract<TaskOutcome, { ok: false }>
-  /** where the runs break the promise of the manifest, as sentences */
+  /** violations of the declared determinism */
   readonly problems: readonly string[]
 }
 
-/** A clock that shows seconds must move on before the last run, or quick runs would all show the same time. */
+/** Delay before the last run, so that timestamps with one-second resolution differ between runs. */
 const CLOCK_MS = 1100
 
 /**
- * Runs a block `times` times on the same input and holds the results to the determinism of its manifest: the same
- * bytes for `bitwise` and `class`, alike for its comparator, right for its checker, anything for `none`.
- * @param given where the first run's files and logs go; the others leave nothing behind
+ * Runs a block `times` times on the same input and checks its declared determinism: identical bytes for `bitwise` and
+ * `class`, otherwise the verdict of its comparator or checker. `none` always passes.
+ * @param given only the first run's files and logs are kept
  */
 export async function runRepeatedly(
   frontend: Frontend,
@@ -47,9 +47,9 @@ export async function runRepeatedly(
   if (out !== undefined) {
     await folderBelow(out, '.')
   }
-  // not in that folder: another user could put one of this user's in its place, and have it removed
+  // Not inside `out`: another user could swap in one of this user's directories and have it removed.
   const scratch = await workFolder(join(cacheFolder(), 'tried')).catch(
-    // in a container a user may have no home
+    // In a container the user may have no home directory.
     async () => await mkdtemp(join(tmpdir(), 'nightshift-tried-'))
   )
   const runs: KeptRun[] = []
@@ -70,7 +70,7 @@ export async function runRepeatedly(
   } finally {
     const [kept] = runs
     try {
-      // not earlier, as files may get other names there
+      // Copy only after comparing, because saving may rename files.
       if (out !== undefined && kept !== undefined) await copyResult(frontend, kept.dir, kept.files, out)
     } finally {
       await removeFolder(scratch)
@@ -85,7 +85,7 @@ interface KeptRun {
 
 async function withHashes(dir: string, files: SandboxResult['files']): Promise<KeptRun['files']> {
   const all: KeptRun['files'][number][] = []
-  // one after the other: each takes a descriptor and two MiB, and an app may write a hundred thousand
+  // Sequential: each hash takes a file descriptor and 2 MiB, and an app may write 100,000 files.
   for (const file of files) all.push({ ...file, sha256: await fileSha256(pathIn(dir, file)) })
   return all.sort((a, b) => comparePaths(a.path, b.path))
 }
@@ -117,7 +117,7 @@ async function problemsOf(
     for (const [i, files] of [first, ...others].entries())
       problems.push(problemOf(await check(run, files), script, `finds the result of run ${i + 1} wrong`))
   } else {
-    problems.push(problemOf(await compare(run, first, first), script, 'does not find a result like itself'))
+    problems.push(problemOf(await compare(run, first, first), script, 'reports that a result differs from itself'))
     for (const [i, files] of others.entries())
       problems.push(
         problemOf(await compare(run, first, files), script, `finds the results of runs 1 and ${i + 2} different`)
@@ -130,7 +130,7 @@ function problemOf({ verdict, text = '' }: Opinion, script: string, no: string):
   if (verdict === 'yes') return undefined
   if (verdict === 'no') return `${script} ${no}`
   return (
-    `${script} gives no answer (${text}); ` +
+    `${script} gives no verdict (${text}); ` +
     `it must exit with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
   )
 }
@@ -149,7 +149,7 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
       found.set(
         path,
         a === undefined || b === undefined
-          ? 'is there in some runs only: name result files after CHUNK_NUMBER, not after chance or time'
+          ? 'exists in some runs only: name result files after CHUNK_NUMBER, not random values or the time'
           : 'differs, probably in ' +
               likelyCause(await beginningOf(first.dir, a), await beginningOf(other.dir, b), Date.now() / 1000)
       )

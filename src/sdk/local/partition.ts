@@ -15,10 +15,10 @@ import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
 import { saveBelow } from '../results/result-folder.ts'
 import type { Frontend } from '../frontend.ts'
 
-/** Takes a chunk, the name it has in `--out`, and its bytes. */
+/** Receives a chunk's name in `--out` and its bytes. */
 type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
 
-/** seconds; a job gives its partitioner as long as a task */
+/** A partitioner gets the same timeout as a task. */
 const TIMEOUT_S = 3600
 
 interface PartitionOptions {
@@ -44,8 +44,8 @@ export async function partitionLocally(
     const files = source?.files ?? []
     const engine = builtinEngines.partitioner(name, files)
     if (engine === undefined)
-      throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, and here is none`, {
-        remedy: 'see it at work: nightshift example run cutting'
+      throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, so it cannot run on its own`, {
+        remedy: 'for a demonstration: nightshift example run cutting'
       })
     const params = await validateParams(engine, parseParams(options.param ?? []))
     const made: { path: string; size: number }[] = []
@@ -100,7 +100,7 @@ async function cutByProgram(
       limits: engineLimits(timeout),
       ...context,
       collect: async ({ path, data }) => {
-        // beside the chunks there are notes for the assembler
+        // The other files are metadata for the assembler.
         if (path.endsWith('.bin')) await keep(path, data)
         else for await (const _ of data) continue
       }

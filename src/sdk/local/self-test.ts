@@ -14,11 +14,10 @@ const SELF_TEST_RUNS = 3
 const SELF_TEST_TIMEOUT_S = 60
 
 /**
- * Runs an app's example several times before the app is pushed, and holds it to the determinism it declares. An app
- * without example, or one that this machine cannot run, passes with a note. So does one that fails on the generated
- * example.
- * @param client the coordinator that gets the app, for its imported images
- * @throws NS_E_NOT_DETERMINISTIC, or NS_E_APP_FAILED when the example fails
+ * Runs an app's example several times before a push, to check its declared determinism. Passes with a notice if the
+ * app has no example, cannot run on this machine, or fails on the unmodified scaffold example.
+ * @param client the target coordinator, for its imported images
+ * @throws NS_E_NOT_DETERMINISTIC, or NS_E_APP_FAILED if the example fails
  */
 export async function testExample(frontend: Frontend, folder: BlockFolder, client?: ApiClient): Promise<void> {
   const { manifest } = folder.block
@@ -51,7 +50,7 @@ export async function testExample(frontend: Frontend, folder: BlockFolder, clien
     if (failure !== undefined && failure.failureClass !== 'app') notTested(failure.message)
     else if (failure !== undefined)
       throw new NightshiftError('NS_E_APP_FAILED', `the example of ${name} fails: ${failure.message}`, {
-        remedy: `nightshift app test ${folder.dir} shows what it prints; --no-self-test pushes it all the same`
+        remedy: `nightshift app test ${folder.dir} shows what it prints; --no-self-test pushes it anyway`
       })
     else if (problems.length > 0) throw notDeterministic(manifest, problems, SELF_TEST_RUNS)
   } catch (error) {

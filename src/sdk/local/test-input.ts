@@ -20,7 +20,7 @@ export interface TestSource {
   readonly data?: string
 }
 
-/** What a block is tried on: a chunk of a job, the files of `--input`, or its example. */
+/** The input of a local test: a job's chunk, the files of `--input`, or the block's example. */
 export interface TestInput extends Pick<SandboxRun, 'params' | 'input' | 'chunk'> {
   readonly allowWasm?: boolean
   readonly timeoutMs?: number
@@ -47,7 +47,7 @@ export async function openTestInput(
   return { params: example.params, input: exampleInput(example), close }
 }
 
-/** Fetches a chunk of a job with all that its app was given beside it. */
+/** Fetches a job's chunk with its parameters and environment. */
 async function openJobChunk(
   frontend: Frontend,
   kind: BlockKind,

@@ -48,6 +48,6 @@ export async function compareOutputs(outputs: readonly FileRef[], dir: string, p
     else if (found.size !== size)
       problems.add(`output ${path}`, `the file has ${found.size} bytes, the receipt says ${size}`)
     else if ((await fileSha256(target)) !== sha256)
-      problems.add(`output ${path}`, 'the file has other content than the receipt says')
+      problems.add(`output ${path}`, 'the file does not match the hash in the receipt')
   }
 }

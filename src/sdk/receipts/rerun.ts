@@ -26,20 +26,20 @@ import type { Frontend } from '../frontend.ts'
 import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
 
-/** Where to find the app and the input of a job, to run some of it again. */
+/** Where to find a job's app and input for a rerun. */
 export interface RerunSources {
-  /** folder of the app; default: the coordinator that ran the job */
+  /** app directory; default: download it from the coordinator that ran the job */
   readonly app?: string
-  /** the job's input, to be cut again by the job's built-in partitioner */
+  /** the job's input, to be split again by its built-in partitioner */
   readonly input?: string
-  /** folder of chunks, `data_<n>.bin`, for a job whose partitioner is a block */
+  /** directory of `data_<n>.bin` chunks, for a job whose partitioner is a block */
   readonly chunks?: string
-  /** data folder of the coordinator */
+  /** the coordinator's data directory */
   readonly data?: string
   readonly allowProcessIsolation?: boolean
 }
 
-/** Draws some chunks of a receipt. The same seed draws the same chunks, in whatever order they are offered. */
+/** A random sample of a receipt's chunks. It depends on the seed, but not on the order in which they are offered. */
 export class ChunkSample {
   readonly seed: string
   readonly #most: number
@@ -69,10 +69,9 @@ export class ChunkSample {
 }
 
 /**
- * Runs the drawn chunks again in this machine's sandbox, with the app and input that the receipt names, and adds a
- * problem for each chunk whose result differs. Returns the chunks that ran.
- * @param receipt its file, and what is in it
- * @throws NS_E_ISOLATION for an app that asks for the internet, when the user does not trust the receipt
+ * Reruns the sampled chunks in a local sandbox with the receipt's app and input, and adds a problem for each result
+ * that differs. Returns the chunk numbers.
+ * @throws NS_E_ISOLATION if the app needs network access and the user does not approve the receipt
  */
 export async function rerunChunks(
   frontend: Frontend,
@@ -158,19 +157,19 @@ async function rerunChunk(
     )
 }
 
-/** The app's files from its folder, else from the coordinator. Each must have the hash that the recipe names. */
+/** Reads the app's files from its directory or the coordinator, and verifies them against the recipe's hashes. */
 async function appFiles(app: Block, { app: folder, data }: RerunSources): Promise<readonly InputFile[]> {
   if (folder !== undefined) {
     const read = await readBlock(folder, 'app')
     const sent = new Set(app.files.map(({ path }) => path))
     const files: FileRef[] = []
-    // a job for machines of others runs without hidden files
+    // Jobs for untrusted machines run without hidden files.
     for (const file of read.block.files)
       if (sent.has(file.path) || !(await isHiddenInBlock(read, file))) files.push(file)
     const other = otherPart({ ...read.block, files }, app)
     if (other !== undefined)
       throw new NightshiftError('NS_E_USAGE', `${other} in ${folder} is not the one the job ran`, {
-        remedy: 'name the folder of the app as it was when the job ran'
+        remedy: 'name the directory of the app as it was when the job ran'
       })
     return files.map(file => sandboxFile(file, () => read.open(file)))
   }
@@ -181,15 +180,15 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
       for await (const part of await client.download(file, 0)) parts.push(part)
       const content = Buffer.concat(parts)
       if (createHash('sha256').update(content).digest('hex') !== file.sha256)
-        throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} came with other content than its hash says`)
+        throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`)
       return { path: file.path, size: file.size, content }
     })
   )
 }
 
 /**
- * The part of a folder's app that differs from the recipe, of all that says what runs. The receipt comes from
- * elsewhere: with a program of its own in the app's place, any result would come again.
+ * Returns the first executable part of the local app that differs from the recipe. The receipt is untrusted: by
+ * substituting its own program it could reproduce any result.
  */
 function otherPart({ files, manifest }: Block, ran: Block): string | undefined {
   const { entrypoint, platform, platform_config: config } = ran.manifest
@@ -208,7 +207,7 @@ interface ChunkInput {
   readonly sha256: string
 }
 
-/** Writes the drawn chunks to `dir`: cut from the input again, or copied from a folder. */
+/** Writes the sampled chunks to `dir`, by partitioning the input again or copying them from a directory. */
 async function inputFiles(
   recipe: JobRecipe,
   lines: readonly ChunkLine[],
@@ -226,7 +225,7 @@ async function inputFiles(
   }
   if (!('builtin' in recipe.partitioner))
     throw new NightshiftError('NS_E_USAGE', 'the partitioner of the job is a block', {
-      remedy: 'give its chunks as files data_<n>.bin in a folder, with --chunks'
+      remedy: 'give its chunks as files data_<n>.bin in a directory, with --chunks'
     })
   const engine = builtinEngines.partitioner(recipe.partitioner.builtin)
   if (engine === undefined)
@@ -238,13 +237,13 @@ async function inputFiles(
     throw new NightshiftError(
       'NS_E_USAGE',
       `the partitioner ${engine.name} runs in a sandbox of the coordinator only`,
-      { remedy: 'give its chunks as files data_<n>.bin in a folder, with --chunks' }
+      { remedy: 'give its chunks as files data_<n>.bin in a directory, with --chunks' }
     )
   if (input === undefined && recipe.source.files > 0)
     throw new NightshiftError('NS_E_USAGE', 'the input of the job is missing', {
       remedy: "name the job's input with --input"
     })
-  // the receipt comes from elsewhere, and chunks of no size would have no end
+  // The receipt is untrusted: a chunk size of zero would loop forever.
   const params = await validateParams(engine, recipe.params.partitioner)
   const source = input === undefined ? undefined : await openSource(input)
   try {

@@ -15,7 +15,7 @@ import { fileBytes } from '../../fs/read-file.ts'
 import { downloadFiles, folderBelow, setAside } from './result-folder.ts'
 import type { Frontend } from '../frontend.ts'
 
-/** Writes what the app was given, named as in the `example` folder of an app: data.bin and params.json. */
+/** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
 export async function saveInput(
   frontend: Frontend,
   client: Nightshift,
@@ -31,7 +31,7 @@ export async function saveInput(
   return { out, data, params }
 }
 
-/** Fetches the data of a chunk to `data.bin` in this folder. */
+/** Downloads a chunk to `data.bin` in `dir`. */
 export async function downloadInput(
   frontend: Frontend,
   client: Nightshift,
@@ -42,7 +42,7 @@ export async function downloadInput(
   if (!input.isHere)
     throw new NightshiftError(
       'NS_E_BLOB_MISSING',
-      `the data of chunk ${chunk} is gone: a job that is complete or aborted gives back the room of its chunks`,
+      `the data of chunk ${chunk} is gone: chunks are deleted when a job completes or is aborted`,
       { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
     )
   await setOtherAside(frontend, join(await folderBelow(dir, '.'), 'data.bin'), input.sha256)
@@ -57,7 +57,7 @@ export async function downloadInput(
   return join(dir, 'data.bin')
 }
 
-/** A file of this name with other content may be the user's. */
+/** An existing file with different content may be the user's. */
 async function setOtherAside(frontend: Frontend, file: string, sha256: string): Promise<void> {
   const info = await lstat(file).catch(() => undefined)
   if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(frontend, file)
@@ -89,7 +89,7 @@ export async function saveReceipt(
   await saveNamed(file, async () => await client.stream(path, signal), mostMode)
 }
 
-/** Whether something is there that is no receipt of a job, and no link, which is replaced at no loss. */
+/** Whether the path needs a backup. Job receipts and symlinks can be replaced without loss. */
 async function isOtherFile(file: string): Promise<boolean> {
   const info = await lstat(file).catch(() => undefined)
   if (info === undefined || info.isSymbolicLink()) return false

@@ -18,12 +18,12 @@ import { earlierFiles, modifiedMsOf, RESULT_RECORD, type ResultTimes, writeResul
 import { fileBytes } from '../../fs/read-file.ts'
 import { holdsTrusted } from '../approval/protected-files.ts'
 
-/** Other files of a result folder that are named; the rest is counted. */
+/** Unrelated files listed by name in the warning. */
 const MOST_NAMES = 3
 
 /**
- * Writes a job's output files below `dir`.
- * @throws NS_E_USAGE for an address: only the coordinator writes to those, and only for a job that says so
+ * Saves a job's output below `dir`.
+ * @throws NS_E_USAGE for a URL: only the coordinator writes to those, if the job was submitted with one
  */
 export async function saveResult(
   frontend: Frontend,
@@ -33,17 +33,16 @@ export async function saveResult(
   signal?: AbortSignal
 ): Promise<readonly FileRef[]> {
   if (/^\w+:\/\//.test(dir))
-    throw new NightshiftError('NS_E_USAGE', `${dir} is no folder of this machine`, {
-      remedy: 'a job writes to an address when "job run" names it; here give a folder'
+    throw new NightshiftError('NS_E_USAGE', `${dir} is not a local directory`, {
+      remedy: 'pass a directory; only "job run" accepts a URL as the destination'
     })
   return await saveFiles(frontend, client, jobId, await client.jobs.outputs(jobId), dir, signal)
 }
 
 /**
- * Writes files that a job or a task made below `dir`, checks their hashes, and continues an interrupted download. What
- * an earlier result left there goes, so that a folder that is used every night holds the last result only. Other files
- * stay, and are named.
- * @throws NS_E_USAGE for hidden files in a folder that is used for other things
+ * Downloads result files below `dir`, verifying hashes and resuming partial downloads. Files of the previous result
+ * are removed, so a reused directory holds only the latest. Unrelated files are kept and reported.
+ * @throws NS_E_USAGE for auto-loaded files in a directory that has other content
  */
 export async function saveFiles(
   frontend: Frontend,
@@ -63,13 +62,13 @@ export async function saveFiles(
   const others = await otherFiles(dir, files)
   if (others.length > 0)
     frontend.say(
-      `warning: ${dir} also holds what is not of this job: ${others.slice(0, MOST_NAMES).join(', ')}` +
+      `warning: ${dir} also contains unrelated files: ${others.slice(0, MOST_NAMES).join(', ')}` +
         (others.length > MOST_NAMES ? ` and ${others.length - MOST_NAMES} more` : '')
     )
   return files
 }
 
-/** Copies the result of an app that is tried here below `dir`. */
+/** Copies the result of a local test run below `dir`. */
 export async function copyResult(
   frontend: Frontend,
   from: string,
@@ -87,13 +86,13 @@ export async function copyResult(
   })
 }
 
-/** Writes a file below a folder; without one its data is dropped. */
+/** Writes a file below `dir`, or discards it if `dir` is undefined. */
 export async function saveBelow(
   file: { readonly path: string; readonly data: AsyncIterable<Uint8Array> },
   dir: string | undefined
 ): Promise<void> {
   if (dir === undefined) {
-    // the executor waits until the data is read
+    // The executor blocks until the data is consumed.
     for await (const _ of file.data) continue
     return
   }
@@ -101,7 +100,7 @@ export async function saveBelow(
   await pipeline(file.data, target.createWriteStream())
 }
 
-/** Lets a result take the place of an earlier one below `dir`, and of nothing else. Returns the files that it has. */
+/** Replaces the previous result below `dir`, preserving all other files. Returns the saved files. */
 async function replaceResult(
   frontend: Frontend,
   dir: string,
@@ -109,10 +108,10 @@ async function replaceResult(
   made: readonly FileRef[],
   bring: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
 ): Promise<readonly FileRef[]> {
-  // a result with a file of this name could have other files removed, and with a folder of it stop later results
+  // A forged record could get other files deleted, and a directory of that name would block later results.
   const files = made
     .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
-    // checks go by the spelling that is written
+    // Check the names as they will be written.
     .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
   await folderBelow(dir, '.')
   const times = await earlierFiles(dir)
@@ -120,15 +119,15 @@ async function replaceResult(
   await checkObeyed(dir, files, earlier)
   await setOwnFilesAside(frontend, dir, files, earlier)
   await bring(files, times).catch(async (error: unknown) => {
-    // what has come is not the user's; the reason of the break matters more than that of this
+    // Record the partial result so that it is not mistaken for the user's files. The original error takes precedence.
     await writeResultRecord(dir, job, times).catch(() => undefined)
     throw error
   })
   const renamed = made.find(({ path }) => keptName(path) !== path)
   if (renamed !== undefined)
     frontend.say(
-      `warning: ${renamed.path} is ${join(dir, keptName(renamed.path))}, as git runs what the settings there name; ` +
-        'if you trust them, remove the ending .off'
+      `warning: ${renamed.path} is ${join(dir, keptName(renamed.path))}, as git settings can run programs; ` +
+        'if you trust them, remove the suffix .off'
     )
   const removed = await removeEarlier(dir, files)
   await writeResultRecord(dir, job, new Map(files.map(({ path }) => [path, times.get(path)])))
@@ -145,16 +144,16 @@ export async function folderBelow(dir: string, path: string): Promise<string> {
   return join(dir, path)
 }
 
-/** A stranger may have made the result. */
+/** Rejects auto-loaded files in a directory that is in use, because the result may be untrusted. */
 async function checkObeyed(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
   const isObeyedHere = await autoLoadedIn(dir)
-  // a yes to an earlier result would count for this one
+  // An approval of the previous result would carry over to this one.
   const hasTrusted = await holdsTrusted(dir)
   let obeyed: FileRef | undefined
   for (const file of files)
     obeyed ??= (hasTrusted || !earlier.has(file.path)) && (await isObeyedHere(file.path)) ? file : undefined
   if (obeyed === undefined) return
-  // a name proves nothing: a result may guess all the names in a folder
+  // Compare content, because a malicious result could guess every name in the directory.
   const own: Pick<FileRef, 'path'>[] = [...earlier].map(path => ({ path }))
   for (const file of files) {
     const full = join(dir, checkRelativePath(file.path))
@@ -162,18 +161,18 @@ async function checkObeyed(dir: string, files: readonly FileRef[], earlier: Read
     if (there === undefined || (there.isFile() && (await fileSha256(full)) === file.sha256)) own.push(file)
   }
   const others = await otherFiles(dir, own)
-  // an earlier call may have been ended in the middle
+  // An interrupted download leaves .part files.
   if (others.every(path => path.endsWith('.part')) && !hasTrusted) return
   throw new NightshiftError(
     'NS_E_USAGE',
-    `the result has ${obeyed.path}, which other programs may obey, and ${dir} is in use`,
-    { remedy: 'name an empty folder with --out; a job keeps its result for "nightshift job get"' }
+    `the result has ${obeyed.path}, which other programs may auto-load, and ${dir} is in use`,
+    { remedy: 'name an empty directory with --out; a job keeps its result for "nightshift job get"' }
   )
 }
 
 /**
- * Writes stored files below `dir`, and leaves all else there as it is.
- * @param results the files that may be replaced, and gets those that come; without it, all that are there now
+ * Downloads files below `dir` without touching other entries.
+ * @param results the replaceable files, updated with each download; default: all targets that exist now
  */
 export async function downloadFiles(
   frontend: Frontend,
@@ -194,7 +193,7 @@ export async function downloadFiles(
       const target = await root.prepare(checkRelativePath(file.path))
       const whole = await downloadBeside(client, file, target, counter, signal)
       if (whole === undefined) continue
-      // a coordinator can name thousands of likely files, and hold any back until the user has written one
+      // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
       if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
         await setAside(frontend, join(dir, file.path))
       const time = await modifiedMsOf(whole)
@@ -204,14 +203,14 @@ export async function downloadFiles(
   })
 }
 
-/** Where a file is kept until it is whole. The coordinator, who may be a stranger, makes up the hash. */
+/** The temporary name of a partial download. The hash comes from the coordinator and is untrusted. */
 export function unfinishedName(target: string, { sha256 }: FileRef): string {
-  // always so many digits, or it could name a file of the user, such as film.mp4.part
+  // Always 12 hex digits, or it could match a user's file such as film.mp4.part.
   const mark = /^[\da-f]{12}/.exec(sha256)?.[0] ?? '0'.repeat(12)
   return `${target}.${mark}.part`
 }
 
-/** Returns where the file is once it is whole; undefined when the target has its content already. */
+/** Downloads to a temporary file and returns its path, or undefined if the target already has this content. */
 async function downloadBeside(
   client: Nightshift,
   file: FileRef,
@@ -228,16 +227,16 @@ async function downloadBeside(
   }
   const partial = unfinishedName(target, file)
   const begun = await lstat(partial).catch(() => undefined)
-  // with a second name it may be any file of the user, which an archive has linked here
+  // A hard link, planted by an archive, could point to any of the user's files.
   const isOwn = begun?.isFile() === true && begun.nlink === 1 && begun.uid === (process.getuid?.() ?? begun.uid)
   const start = isOwn && begun.size < file.size ? begun.size : 0
   if (start === 0) await removeFile(partial)
   counter.skip(start)
-  // another user may have swapped it for a link by now
+  // Another user may have swapped in a symlink since the check (TOCTOU).
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
   const handle = await open(partial, flags, modeAfter(there))
   try {
-    // a plain write may take only a part, as on a full disk
+    // Unlike `write`, `appendFile` handles short writes, as on a full disk.
     if (file.size > 0)
       for await (const part of counter.count(await client.download(file, start, signal))) await handle.appendFile(part)
   } finally {
@@ -245,14 +244,14 @@ async function downloadBeside(
   }
   if ((await fileSha256(partial)) !== file.sha256) {
     await removeFile(partial)
-    throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} arrived with other content than its hash says`, {
+    throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`, {
       remedy: 'fetch it again with "nightshift job get"'
     })
   }
   return partial
 }
 
-/** Renames files that stand in the way of a result and are not an earlier one, or were changed since. */
+/** Backs up the files that a result would overwrite, except unmodified files of the previous result. */
 async function setOwnFilesAside(
   frontend: Frontend,
   dir: string,
@@ -268,18 +267,18 @@ async function setOwnFilesAside(
     await setAside(frontend, join(dir, file.path))
     isRenamed = true
   }
-  // the result may have one of the new names too
+  // A backup name may itself collide with the result.
   if (isRenamed) await setOwnFilesAside(frontend, dir, files, earlier)
 }
 
-/** Renames a file of the user that stands in the way, and says so. */
+/** Renames a conflicting user file to a backup name, with a warning. */
 export async function setAside(frontend: Frontend, file: string): Promise<void> {
   const name = backupName(file)
   await rename(file, name)
   frontend.say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
 }
 
-/** Removes what the result before left, unless it was changed since or belongs to the new one. Returns how many. */
+/** Removes unmodified files of the previous result that the new one lacks. Returns their count. */
 async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<number> {
   const kept = new Set(files.map(({ path }) => path))
   const root = new RootedDir(dir)
@@ -289,14 +288,14 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
     if (kept.has(path) || !root.contains(root.locate(path))) continue
     await removeFile(full)
     removed++
-    // only empty folders can be removed this way
+    // rmdir fails on non-empty directories, as intended.
     for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))
       await rmdir(join(dir, folder)).catch(() => undefined)
   }
   return removed
 }
 
-/** What stands in the folders of a result and does not belong to it. */
+/** Lists the entries in a result's directories that are not part of it. */
 async function otherFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
   const known = new Set([RESULT_RECORD])
   const folders = new Set(['.'])
@@ -308,7 +307,7 @@ async function otherFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]):
   for (const folder of folders)
     for (const entry of await readdir(join(dir, folder), { withFileTypes: true }).catch(() => [])) {
       const path = posix.join(folder, entry.name)
-      // a result may take a file of the user for a folder
+      // The result may have a directory where the user has a file.
       if (!known.has(path) && (entry.isFile() || !folders.has(path))) found.push(path)
     }
   return found.sort()

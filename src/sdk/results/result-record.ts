@@ -6,18 +6,18 @@ import { replaceFile } from '../../fs/replace-file.ts'
 import { checkOwner } from '../../fs/ownership.ts'
 import { ownText } from '../../fs/read-file.ts'
 
-/** Says which files of a folder are a result, so that the next one can replace them and nothing else. */
+/** Lists a directory's result files, so that the next result replaces only those. */
 export const RESULT_RECORD = '.nightshift-result.json'
 
 interface ResultRecord {
   readonly job: string
-  /** `modifiedMs` tells whether the user has changed a file since */
+  /** `modifiedMs` detects later edits by the user */
   readonly files: readonly { readonly path: string; readonly modifiedMs: number }[]
 }
 
 /**
- * When each file of a result was written, by its path. A file with another time, or none, is the user's: also one that
- * has the same content as the result, or the next one could have it removed.
+ * Modification times of result files, by path. A file with a different time, or none, belongs to the user, even if its
+ * content matches the result. Otherwise the next result could delete it.
  */
 export type ResultTimes = Map<string, number | undefined>
 
@@ -32,8 +32,8 @@ export async function writeResultRecord(dir: string, job: string, times: ResultT
 }
 
 /**
- * The files of an earlier result that are as it left them. The record alone proves nothing: it may have come with the
- * folder of a stranger, who can name any file, but does not know its time.
+ * Returns the unmodified files of the previous result. A record in an untrusted directory can list any file, but its
+ * author cannot know the modification time.
  */
 export async function earlierFiles(dir: string): Promise<ResultTimes> {
   const found: ResultTimes = new Map()
@@ -49,7 +49,7 @@ export async function earlierFiles(dir: string): Promise<ResultTimes> {
 async function readRecord(dir: string): Promise<ResultRecord['files']> {
   const file = join(dir, RESULT_RECORD)
   if (!existsSync(file)) return []
-  // another user of the machine does know the times
+  // Another local user can read the times, and so forge a record.
   checkOwner(file)
   const text = await ownText(file).catch(() => undefined)
   if (text === undefined) return []
@@ -57,7 +57,7 @@ async function readRecord(dir: string): Promise<ResultRecord['files']> {
     const { files } = JSON.parse(text) as ResultRecord
     return files.filter(({ path, modifiedMs }) => typeof path === 'string' && typeof modifiedMs === 'number')
   } catch {
-    // then its files count as the user's, and are named
+    // With a corrupt record, all files count as the user's.
     return []
   }
 }

@@ -5,8 +5,8 @@ const SHELL_WORD = /(?:'[^']*'|"[^"]*"|\\.|[^\s'"\\<>|&;()])+/g
 const QUOTING = /'([^']*)'|"([^"]*)"|\\(.)/g
 
 /**
- * The paths below a folder that a command may name: as a word, as the value of an option, or in a line for a shell.
- * The inputs may be earlier results of those who run it, so `a=json.py` names no `json.py` here.
+ * The paths that a command may name, as an argument, an option value or part of a shell line. Input file names may
+ * come from untrusted workers, so an input `a=json.py` does not declare `json.py`.
  */
 export function namedPaths(template: CommandTemplate, args: Arguments): readonly string[] {
   const values = args.values.map(masked)
@@ -17,7 +17,7 @@ export function namedPaths(template: CommandTemplate, args: Arguments): readonly
     .map(path => normalize(unmasked(path)))
 }
 
-/** The name of a file without the signs at which words are cut. */
+/** Masks the metacharacters in a file name, so that it is not split at them. */
 function masked(value: Value): Value {
   const { text, file } = value
   if (file === undefined) return value

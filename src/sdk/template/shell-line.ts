@@ -3,34 +3,34 @@ import { NightshiftError } from '../../model/errors.ts'
 /** A value for a shell line. */
 export interface ShellValue {
   readonly text: string
-  /** what takes its place at the start of a word */
+  /** the form to use at the start of a word */
   readonly atStart: string
 }
 
 /** Only the worker knows the value of `{%}`. No input can contain the marker, which has a null byte. */
 export const JOB_SLOT = { marker: '\0%', variable: '${PARALLEL_JOBSLOT}' } as const
 
-/** A text behind `<<EOF`: the quote of that word, the word, the rest of its line, and the text. */
+/** A here-document. Captures the delimiter's quote, the delimiter, the rest of that line, and the body. */
 const TEXT = /(?<!<)<<-?[ \t]*(['"\\]?)([^\s'"<>|&;()]+)['"]?((?:[ \t<>|&;()].*)?\n)((?:.*\n)*?)\t*\2\n/dg
 
-/** Runs nothing, even where its quotes are the wrong ones. Null bytes are those of `namedPaths`. */
+/** Cannot inject code even if quoted wrongly. Null bytes are the masks of `namedPaths`. */
 // oxlint-disable-next-line no-control-regex
 const HARMLESS = /^[\p{L}\p{M}\p{N} _@%+=:,./\0-]*$/u
-/** Without these a line has no quotes, comments or texts, and there is nothing to be wrong about. */
+/** Without these a line has no quotes, comments or here-documents, so the quoting context is certain. */
 const INVOLVED = /['"`$\\#(]|<</
-/** Bash expands the name of a file behind `>&` a second time, also where it comes from a variable. */
+/** Bash expands the file name after `>&` twice, even if it comes from a variable. */
 const TO_BOTH = />&(?![\d-]+\b)[ \t]*("[^"]*("|$)|'[^']*('|$)|[^\s'"<>|&;()])*$/
-/** It calculates in these as in `$((`, and then runs a value such as `a[$(…)]`, from a variable too. */
+/** Subscripts and offsets are arithmetic contexts like `$((`, where `a[$(…)]` executes even from a variable. */
 const INDEX = /(\$\[|\$\{[#!]?[\w@*]+(\[|:(?![-=?+])))[^\]}]*$|(^|[\s;&|(])\w+(\+?=\(([^)]*\s)?)?\[[^\]]*$/
-/** Brackets that were closed, with no others in them. */
+/** An innermost pair of closed brackets. */
 const CLOSED = /\[[^[\]{}]*\]|\{[^[\]{}]*\}/g
-/** There a name stands for what its variable holds, which may be another value of the line. */
+/** In arithmetic an identifier expands to its variable, which may hold another input value. */
 const NAME = /\b[a-z_]/i
 
 /**
- * A line for a shell with values in it, each quoted as its place asks. Only a shell knows that place for sure. So a
- * value that could run is set as a variable before the line: a shell takes no code from one, in whatever quotes.
- * @throws NS_E_USAGE where a value would run all the same
+ * Builds a shell line, quoting each value for its context. Only a shell can determine that context reliably, so values
+ * with metacharacters are passed in variables, whose content is not parsed as code under any quoting.
+ * @throws NS_E_USAGE if a value could still be executed
  */
 export function shellLine(parts: readonly (string | readonly ShellValue[])[]): string {
   if (parts.every(part => (typeof part === 'string' ? !INVOLVED.test(part) : part.every(needsNoQuotes))))
@@ -53,13 +53,13 @@ export function shellLine(parts: readonly (string | readonly ShellValue[])[]): s
       }
       const start = plain.slice(0, i).join('')
       const end = place.open.at(-1)
-      // what a variable is set to begins a word where that is used
+      // An assigned value starts a word wherever the variable is used.
       const isStart = (isQuote(end) ? /(^|[\s<>|&;(])(\w+=)?["']$/ : /(^|[\s<>|&;(])(\w+=)?$/).test(start)
       if (hasSigns) for (const value of piece) checkCalculated(value.text, start, place)
       const text = piece
         .map((value, n) => placed(isStart || n > 0 ? value.atStart : value.text, start, place, variable))
         .join(' ')
-      // behind a "$" these would be read as a command, or as another variable
+      // After a "$" these would form a command substitution or another variable.
       if (!start.endsWith('$') || !/^(?:[({[$]|$)/.test(text)) return text
       if (end === '\n') return ` ${text}`
       return isQuote(end) ? (end ?? '').repeat(2) + text : text
@@ -84,30 +84,30 @@ function slotVariable({ open, text }: Place): string {
 }
 
 /**
- * What stands for a value behind this start of a line.
- * @param variable sets one, and returns how it is named in the line
+ * Returns the shell text for a value that follows the prefix `start`.
+ * @param variable defines a variable and returns a reference to it
  */
 function placed(value: string, start: string, { open, text }: Place, variable: (content: string) => string): string {
   if (value === JOB_SLOT.marker) return slotVariable({ open, text })
   if (HARMLESS.test(value)) return quotedWithin(open, value)
   if (TO_BOTH.test(start))
-    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} behind ">&"`, {
+    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} after ">&"`, {
       remedy: 'write "&>" in its place'
     })
   if (!INVOLVED.test(start) || text === 'literal') return quotedWithin(open, value)
-  // with its quotes, as the text may be for another shell
+  // Keep the quotes, because the here-document may feed another shell.
   if (text === 'expanded') return variable(quotedWithin(open, value))
   const end = open.at(-1)
   if (end === '"') return variable(value)
   return end === "'" || end === ESCAPES ? `'"${variable(value)}"${end}` : `"${variable(value)}"`
 }
 
-/** For each value of a line in which one has signs of the shell. */
+/** Rejects injection through arithmetic evaluation. Applies to all values of a line if any has metacharacters. */
 function checkCalculated(value: string, start: string, { open }: Place): void {
   if (HARMLESS.test(value) && !NAME.test(value)) return
   if (open.findLast(sign => sign !== '"') === SUM || (open.at(-1) !== "'" && INDEX.test(withoutClosed(start))))
-    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} as it calculates`, {
-      remedy: 'give only numbers for that place of the line'
+    throw new NightshiftError('NS_E_USAGE', `bash could run the value ${JSON.stringify(value)} in arithmetic`, {
+      remedy: 'pass only numbers to an arithmetic expression'
     })
 }
 
@@ -116,35 +116,38 @@ function withoutClosed(start: string): string {
   return shorter === start ? start : withoutClosed(shorter)
 }
 
-/** @param plain the same line without its values */
+/**
+ * Rejects a value that would terminate a here-document.
+ * @param plain the same line without its values
+ */
 function checkTextEnd(word: string, line: string, plain: string): void {
-  // within "$(" bash also ends a text at a line that only begins with the word, if a bracket follows
+  // Inside "$(", bash also ends a here-document at a line that starts with the delimiter and contains ")".
   const isEnd = (row: string): boolean => row === word || (row.startsWith(word) && row.includes(')'))
   const endsIn = (text: string): number => text.split(/\n\t*/).filter(isEnd).length
   if (endsIn(line) > endsIn(plain))
-    throw new NightshiftError('NS_E_USAGE', `a value would end the text behind <<${word}, and the rest would run`, {
-      remedy: 'end the text with another word'
+    throw new NightshiftError('NS_E_USAGE', `a value would end the here-document <<${word}, and the rest would run`, {
+      remedy: 'use another delimiter'
     })
 }
 
 interface Place {
   /** see `readShell` */
   readonly open: readonly string[]
-  /** what replaces a backslash at the end, which would take the first sign of a value, and with it the quotes */
+  /** replaces a trailing backslash, which would escape the value's opening quote */
   readonly backslash?: string
-  /** in a text behind `<<EOF` itself, where a shell replaces variables; behind `<<'EOF'` it does not */
+  /** set directly inside a here-document: `<<EOF` expands variables, `<<'EOF'` does not */
   readonly text?: 'expanded' | 'literal'
 }
 
-/** Where a value stands behind this start of a line, which has these texts in all. */
+/** Returns the quoting context after the prefix `start`, given all here-documents of the line. */
 function placeBehind(start: string, texts: readonly RegExpExecArray[]): Place {
-  // an "it's" in a text opens no quote for what follows the text
+  // An apostrophe in a here-document opens no quote for what follows it.
   const whole = placeIn(start.replaceAll(TEXT, '$3'), [])
   for (const { 1: quote, index, indices } of texts) {
     const [from, to] = indices?.[4] ?? [0, 0]
     if (start.length < from || start.length >= to) continue
     if (quote !== '') return { ...whole, text: 'literal' }
-    // nor for a command in it. Elsewhere there, quotes may be for the program that reads it
+    // Nor does it for a command substitution inside. Elsewhere in the body, quotes may be meant for its reader.
     const inner = placeIn(start.slice(from), [...placeBehind(start.slice(0, index), []).open, '<<'])
     return inner.open.at(-1) === '<<' ? { ...inner, open: whole.open, text: 'expanded' } : inner
   }
@@ -155,7 +158,7 @@ function placeIn(text: string, open: string[]): Place {
   return readShell(text, open) ? { open, backslash: isText(open.at(-1)) ? '\\\\' : '' } : { open }
 }
 
-/** Only backslashes, backquotes and "$" mean something there. */
+/** Contexts in which only backslashes, backquotes and "$" are special. */
 function isText(sign: string | undefined): boolean {
   return sign === '"' || sign === '<<'
 }
@@ -164,21 +167,21 @@ function isQuote(sign: string | undefined): boolean {
   return sign === "'" || sign === '"'
 }
 
-/** Begins quotes in which backslashes count. */
+/** Opens ANSI-C quoting, which interprets backslash escapes. */
 const ESCAPES = "$'"
-/** A bracket within which a shell calculates. */
+/** Opens an arithmetic context. */
 const SUM = '(('
 
 /**
- * Reads the start of a shell line. `open` gets what would end the quotes, comments and commands it is in, as in
- * `"$(`. True where it ends with a backslash that belongs to what follows.
+ * Scans a prefix of a shell line, keeping the terminators of open quotes, comments and substitutions on the stack
+ * `open`. Returns true if it ends with a backslash that escapes the next character.
  */
 function readShell(text: string, open: string[]): boolean {
   let i = 0
   for (; i < text.length; i++) {
     const sign = text.charAt(i)
     const end = open.at(-1)
-    // a shell looks for the end of backquotes first, whatever is open within them
+    // A closing backquote takes precedence over anything opened inside.
     if (sign === '`' && open.includes(sign)) open.length = open.indexOf(sign)
     else if (sign === '\\' && open.includes('`') && /[\\`]/.test(text.charAt(i + 1))) i++
     else if (sign === end || (sign === "'" && end === ESCAPES) || (sign === ')' && end === SUM)) open.pop()
@@ -197,7 +200,7 @@ function readShell(text: string, open: string[]): boolean {
       i++
     } else if (sign === "'") open.push(sign)
     else if (sign === '#' && /(^|\n|(?<!\\)[\s;&|(])$/.test(text.slice(0, i))) open.push('\n')
-    // the bracket behind one of its patterns ends no command
+    // The ")" after a case pattern does not close a substitution.
     else if (isCommand('case', text, i)) open.push('esac')
     else if (end === 'esac' && isCommand(end, text, i)) open.pop()
   }
@@ -210,9 +213,8 @@ function isCommand(word: string, text: string, at: number): boolean {
 }
 
 /**
- * A value as a shell reads it back where these quotes and commands are open. In a text behind `<<EOF` quotes mean
- * nothing: so whatever a shell obeys there has a backslash, and a further line of a value begins with a quote, as it
- * could end the text.
+ * Quotes a value for the given open contexts. Quotes have no effect in a here-document, so special characters are also
+ * backslash-escaped, and each continuation line starts with a quote so that it cannot match the delimiter.
  */
 function quotedWithin(open: readonly string[], text: string): string {
   const end = open.at(-1)
@@ -220,15 +222,17 @@ function quotedWithin(open: readonly string[], text: string): string {
   let safe = text.replaceAll(/['"\\$`]/g, `'\\$&'`).replaceAll('\n', `'"\n"'`)
   if (end === '"') safe = text.replaceAll(/["\\$`]/g, '\\$&').replaceAll('\n', `"'\n'"`)
   else if (end !== "'" && end !== ESCAPES) safe = PLAIN.test(text) ? text : `'${safe}'`
-  // a command between backquotes is read twice
+  // A command in backquotes is parsed twice.
   for (const sign of open) if (sign === '`') safe = safe.replaceAll(/[\\$`]/g, '\\$&')
   return safe
 }
 
-/** Nothing in it means something to a shell: `{}` does not, `{1..3}` would. */
+/** Words that need no quoting. `{}` qualifies, `{1..3}` does not. */
 const PLAIN = /^(?:[\w@%+=:,./-]|\{-?\w*[./#]{0,4}\})+$/
 
-/** A word as every shell reads it back. Within quotes fish obeys a backslash before another, or before a quote. */
+/**
+ * Quotes a word for any shell. Inside single quotes, fish treats a backslash before a backslash or quote as an escape.
+ */
 export function quoted(word: string): string {
   return PLAIN.test(word) ? word : `'${word.replaceAll(/'|\\(?=['\\]|$)/g, "'\\$&'")}'`
 }

@@ -28,7 +28,7 @@ import { imageOf, mapManifest } from './manifest.ts'
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
 const MAX_TRIAL_MS = 2000
-/** A chunk should outweigh the start of its sandbox, and be a small loss when its worker goes away. */
+/** Long enough to amortize sandbox startup, short enough that losing a worker wastes little. */
 const [MIN_CHUNK_MS, MAX_CHUNK_MS] = [1000, 10_000]
 const CHUNK_TIMEOUT_S = 86_400
 const CONCURRENT_UPLOADS = 4
@@ -196,7 +196,7 @@ export class ChunkJobs<C extends FilledCommand> {
     return { ...command, directories: [...new Set(directories)].map(path => root.display(path)) }
   }
 
-  /** Uploads what the coordinator lacks. It becomes one job, however often the connection breaks. */
+  /** Uploads missing content and submits the job. Idempotent across reconnects. */
   async #submit({ job: jobId, token }: RecordedJob, name: string, chunks: readonly CommandChunk[]): Promise<void> {
     const { env = process.env, envNames = [], base = [], tries = DEFAULT_TRIES, ...request } = this.#request
     const { signal } = this.#session
@@ -296,7 +296,7 @@ export class ChunkJobs<C extends FilledCommand> {
       const client = await this.#following.connect()
       if (groups.some(group => group.length > 0)) {
         const { state } = await client.jobs.get(job.job)
-        events.onNotice?.(`going on with job ${job.job}, which is ${state.toLowerCase()}`)
+        events.onNotice?.(`resuming job ${job.job}, which is ${state.toLowerCase()}`)
         this.#running.add(job.job)
         // The coordinator that answers now may be less trusted than the one that got the job.
         await this.#follow({ ...job, byOthers: job.byOthers ?? this.#cluster.byOthers }, groups)

@@ -11,7 +11,7 @@ import { type FilledCommand, type CommandStdin, type LocalFile, SHELL } from '..
 import { RUNNER } from './runner-script.ts'
 
 export interface IsolatedCommand extends FilledCommand {
-  /** exist, empty, when it starts */
+  /** created empty before the command starts */
   readonly directories?: readonly string[]
 }
 
@@ -38,7 +38,7 @@ function sizeOf(parts: readonly CommandStdin[]): number {
   return parts.reduce((sum, part) => sum + (part instanceof Uint8Array ? part.length : part.end - part.start), 0)
 }
 
-/** @param countFor how many go into the next chunk when so many are left; large files make it fewer */
+/** @param countFor the next chunk's command count, given how many remain; large files reduce it */
 export function cutCommands(
   commands: readonly IsolatedCommand[],
   countFor: (left: number) => number
@@ -77,7 +77,7 @@ export async function* readParts(parts: readonly CommandStdin[]): AsyncGenerator
       else yield* readRange({ file: part.hostPath, start: part.start, size: part.end - part.start })
     } catch (cause) {
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', errorMessage(cause), {
-        remedy: 'leave the input readable and unchanged until it is sent; --resume goes on',
+        remedy: 'leave the input readable and unchanged until it is sent; continue with --resume',
         cause
       })
     }

@@ -182,7 +182,7 @@ export class Collector<C extends FilledCommand> {
     return [...changes.values()]
   }
 
-  /** Only the user chooses names among their files: Python would import a `json.py` beside their script. */
+  /** Keeps undeclared outputs apart from the user's files: Python would import a `json.py` beside their script. */
   async #untrustedName(given: string, isDeclared: boolean): Promise<string | undefined> {
     const { list, notices, overwrite } = this.#session.context
     const path = keptName(given)
@@ -208,7 +208,7 @@ export class Collector<C extends FilledCommand> {
       yield part
     }
     if (hash.digest('hex') !== file.sha256)
-      throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} arrived with other content than its hash says`)
+      throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`)
   }
 }
 

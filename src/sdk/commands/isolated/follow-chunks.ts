@@ -7,14 +7,13 @@ import { type FileRef, resultHash } from '../../../model/files.ts'
 import type { JobView } from '../../../model/job.ts'
 import type { RecordedJob } from '../journal.ts'
 
-/** Chunks whose results are handled at the same time. */
 const CONCURRENT_CHUNKS = 4
-/** What a result takes beside its text while it waits for its turn, roughly. */
+/** Approximate memory overhead of a queued result. */
 const WAITING_BYTES = 512
 
 /**
- * @param before the result that was handed over for this chunk last
- * @param isOfOutput the files are those in the chunk's directory of the job's output
+ * @param before the previous result delivered for this chunk
+ * @param isOfOutput the files come from the chunk's directory in the job's output
  */
 export type OnChunk = (result: ChunkResult, before: ChunkResult | undefined, isOfOutput: boolean) => Promise<void>
 
@@ -25,8 +24,8 @@ export function hasHash({ files }: ChunkResult, hash: string | undefined): boole
 }
 
 /**
- * Hands over the results of a job as they come, until it has ended.
- * @param onChunk called for every chunk with a result, and again when another result takes its place
+ * Delivers chunk results as they arrive, until the job ends.
+ * @param onChunk called for each result, and again if another result replaces it
  */
 export async function followChunks(
   { job: id, chunks, byOthers }: RecordedJob,
@@ -48,7 +47,7 @@ export async function followChunks(
       await before?.done
       await onChunk(result, before?.result, isOfOutput)
     })
-    // its error is thrown below; until then it must not count as unhandled
+    // Awaited below; avoid an unhandled rejection until then.
     done.catch(() => undefined)
     handled.set(result.chunk, { result, done })
   }
@@ -56,16 +55,16 @@ export async function followChunks(
     for await (const result of followItems<ChunkResult>(`/v1/computing/jobs/${id}/chunk-results`, following))
       handle(result)
   })()
-  // the job may end, or the connection break for good, before the results are read
+  // The job may end, or the connection fail permanently, before this is awaited.
   results.catch(() => undefined)
   let job: JobView | undefined
   for await (job of followJob(id, following)) onChange(job)
   await results
   const client = await following.connect()
-  // what was accepted last may be assembled already when it is asked for
+  // The last results may have been assembled before the stream delivered them.
   const last = resultsIn(await client.jobs.outputs(id))
   for (const result of last) handle(result, true)
-  // a chunk may have lost its result and got no other
+  // A result may have been revoked without a replacement.
   const kept = new Set(last.map(({ chunk }) => chunk))
   for (const chunk of handled.keys()) if (!kept.has(chunk)) handle({ chunk, files: [] }, true)
   await Promise.all([...handled.values()].map(async ({ done }) => await done))

@@ -1,16 +1,15 @@
-/** How a run of a command ended, as the runner wrote it down. */
+/** A command's exit record, as written by the runner. */
 export interface RunnerEnding {
   readonly seq: number
   readonly exitCode: number
-  /** how often it ran */
   readonly tries: number
   readonly runMs: number
 }
 
-/** More tries than anybody can ask for; an untrusted worker may write any number. */
+/** Above any configurable count. An untrusted worker may report any number. */
 const MAX_TRIES = 100
 
-/** Reads what the runner wrote about the commands of a chunk: a line for each try, of which the last one counts. */
+/** Parses a chunk's exit records. There is one line per try, and a command's last line wins. */
 export function readEndings(text: string): readonly RunnerEnding[] {
   const last = new Map<number, RunnerEnding>()
   for (const line of text.split('\n')) {
@@ -22,20 +21,20 @@ export function readEndings(text: string): readonly RunnerEnding[] {
   return [...last.values()]
 }
 
-/** Splits what the commands of a chunk printed, one after the other, without holding it in memory. */
+/** Splits a chunk's concatenated output by command, without buffering it. */
 export class PrintedReader {
   readonly #data: AsyncIterator<Uint8Array>
   readonly #mark: Buffer
   #rest: Buffer = Buffer.alloc(0)
   #isOver = false
 
-  /** @param token begins the line behind the output of each command; a newline of its own stands before it */
+  /** @param token the delimiter line that follows each command's output, after an added newline */
   constructor(data: AsyncIterable<Uint8Array>, token: string) {
     this.#data = data[Symbol.asyncIterator]()
     this.#mark = Buffer.from(`\n${token}\n`)
   }
 
-  /** What the next command printed. Read it to its end before you ask for another. */
+  /** Yields the next command's output. Consume it fully before calling again. */
   async *next(): AsyncGenerator<Uint8Array> {
     for (;;) {
       const end = this.#rest.indexOf(this.#mark)
@@ -44,7 +43,7 @@ export class PrintedReader {
         this.#rest = this.#rest.subarray(end + this.#mark.length)
         return
       }
-      // the mark may have begun in the last bytes
+      // Hold back a possible partial delimiter.
       const sure = this.#isOver ? this.#rest.length : Math.max(0, this.#rest.length - this.#mark.length + 1)
       if (sure > 0) yield this.#rest.subarray(0, sure)
       this.#rest = this.#rest.subarray(sure)
