@@ -13,12 +13,12 @@ import { endLeftSandboxes } from './sandbox/bubblewrap.ts'
 import { RestingExecutor } from './resting-executor.ts'
 import { createWasmExecutor } from './wasm/wasm-executor.ts'
 
-// The folders beside this file:
+// Subdirectories:
 // python/, wasm/       executors for apps that run in a Node process of ours
 // runner/              the programs in those processes
-// sandbox/             how their sandbox is made, and the node's end of the pipe to them
+// sandbox/             their sandbox, and the node's side of the IPC channel
 // host/, containers/   executors for programs of this machine, and for container images
-// programs/            what these two share: a program that is held to its limits
+// programs/            process supervision and resource limits for those two
 
 /** Platforms that need no container engine; for containers see containers/owner-settings.ts. */
 type EmbeddedPlatform = Exclude<Platform, 'docker'>
@@ -27,13 +27,13 @@ type ExecutorOptions = HostExecutorOptions & Pick<PythonExecutorOptions, 'ready'
 
 interface PlatformSupport {
   readonly open: (options: ExecutorOptions) => Promise<Executor>
-  /** Version of what runs the apps. With another one, results may differ in their last bits. */
+  /** Runtime version. Results may differ in their low-order bits between versions. */
   readonly version?: () => string
   /** Starting its runtime is expensive, so that waits for the first job. */
   readonly isLazy?: true
 }
 
-/** Every platform that is built in. A new one is a folder beside this file and an entry here. */
+/** Built-in platforms. To add one, create a subdirectory and an entry here. */
 const PLATFORMS: Readonly<Record<EmbeddedPlatform, PlatformSupport>> = {
   'python-wasm': {
     open: options => createPythonWasmExecutor({ cacheDir: cacheFolder(), ...options }),
@@ -49,14 +49,14 @@ export async function openEmbeddedExecutor(platform: EmbeddedPlatform, options: 
   return await PLATFORMS[platform].open(options)
 }
 
-/** A platform that has not proved within this time that it works is not offered, milliseconds. */
+/** Self-test timeout. A platform that exceeds it is not offered. */
 export const SELF_TEST_MS = 60_000
 
 /** Receives the result of each self-test; `failure` is undefined when it passed. */
 export type SelfTestListener = (platform: Platform, failure: string | undefined) => void
 
 interface OpenOptions extends Omit<ExecutorOptions, 'log'> {
-  /** ends the self-tests that still run; their platforms are left out */
+  /** aborts pending self-tests; their platforms are omitted */
   readonly signal?: AbortSignal
   readonly onSelfTest?: SelfTestListener
   readonly log: Logger
@@ -66,7 +66,7 @@ interface OpenOptions extends Omit<ExecutorOptions, 'log'> {
 export async function openExecutors(options: OpenOptions): Promise<ReadonlyMap<string, Executor>> {
   const { isolation, log, signal = new AbortController().signal } = options
   const left = isolation === 'namespaces' ? await endLeftSandboxes() : 0
-  if (left > 0) log.info({ left }, 'ended sandboxes that a killed node left half made')
+  if (left > 0) log.info({ left }, 'killed half-started sandboxes left by a crashed node')
   const executors = new Map<string, Executor>()
   for (const platform of Object.keys(PLATFORMS) as EmbeddedPlatform[]) {
     const open = async (until: AbortSignal): Promise<Executor> => await openTested(platform, options, until)
@@ -99,7 +99,7 @@ async function openTested(
   signal.addEventListener('abort', interrupt)
   try {
     signal.throwIfAborted()
-    // at rest, so that the test neither fills the pool of sandboxes nor leaves one
+    // idle mode, so that the test neither fills the sandbox pool nor leaves a sandbox running
     await executor.setResting?.(true)
     await executor.selfTest(deadline(SELF_TEST_MS, signal))
     await executor.setResting?.(true)
@@ -110,7 +110,7 @@ async function openTested(
     signal.removeEventListener('abort', interrupt)
   }
   const onError = (error: unknown): void =>
-    log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be put to rest')
+    log.warn({ platform, why: errorMessage(error) }, 'an idle sandbox could not be stopped')
   return executor.setResting === undefined ? executor : new RestingExecutor(executor, onError)
 }
 

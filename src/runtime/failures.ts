@@ -30,8 +30,8 @@ export function outputFilesFailure(limits: Limits): Failure {
 }
 
 /**
- * For results whose names would fill the node's memory, as no coordinator takes them either; undefined for others.
- * @param chars in all paths together
+ * Fails results whose paths could exhaust memory; a coordinator would reject them anyway.
+ * @param chars total length of all paths
  */
 export function outputNamesFailure(chars: number, { outputFiles }: Limits): Failure | undefined {
   // engines write more files than apps may
@@ -110,8 +110,7 @@ export function areaFull(what: Full, limits: Limits): Failure {
       ? appFailure('OUTPUT_EXCEEDED', message)
       : { failureClass: 'transport', code: 'DISK_FULL', message }
   }
-  if (what === 'hidden')
-    return outputInvalidFailure('wrote into folders that are closed, or deeper than any path can tell')
+  if (what === 'hidden') return outputInvalidFailure('wrote into directories that are unreadable or nested too deeply')
   return what === 'bytes' ? outputBytesFailure(limits) : outputFilesFailure(limits)
 }
 
@@ -139,8 +138,5 @@ function size(bytes: number): string {
   return kib < 1024 ? `${Number(kib.toFixed(1))} KiB` : `${Number((kib / 1024).toFixed(1))} MiB`
 }
 
-/**
- * `disk` says that the node's disk has no space to spare, and `hidden` that the app keeps the node from measuring the
- * area.
- */
+/** The exceeded quota. `disk`: the node's disk is low. `hidden`: the app prevents the area from being measured. */
 export type Full = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow

@@ -2,15 +2,15 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { hasThreads, signalProcess } from './processes.ts'
 
-/** Most sandboxes have ended by themselves within this time, milliseconds. */
+/** Most sandboxes exit within this time. */
 const USUAL_END_MS = 10
-/** A round through many processes takes milliseconds of the node, and their end can take minutes. */
+/** Ratio of sleep to scan time: a scan blocks the node for milliseconds, and exiting can take minutes. */
 const RESTS_PER_ROUND = 10
 
 /**
- * Kills all processes of a sandbox, and resolves once none is left. The kernel ends the others only after it has closed
- * the files of the first one. They can hold that up for hours, and run on meanwhile.
- * @param first mark of the first process in its namespaces
+ * Kills every process in a sandbox and waits until none is left. The kernel tears down a PID namespace only after
+ * closing PID 1's files, which the other processes can delay for hours while they keep running.
+ * @param first process mark of the namespace's PID 1
  */
 export async function endAllProcesses(first: string, signal?: AbortSignal): Promise<void> {
   const pid = Number.parseInt(first)
@@ -24,7 +24,7 @@ export async function endAllProcesses(first: string, signal?: AbortSignal): Prom
   }
 }
 
-/** Without a break, and the youngest first: a process that hands over to a new one all the time would get away. */
+/** Synchronous and youngest first, or a process that keeps forking and exiting would escape. */
 function killBelow(first: number): void {
   const found = [first]
   for (const pid of found)

@@ -67,7 +67,7 @@ export class LazyExecutor implements Executor {
     await this.#inner?.close()
   }
 
-  /** `signal` ends only this wait: other tasks share the start. */
+  /** `signal` aborts only this wait, because other tasks share the startup. */
   async #ready(signal: AbortSignal): Promise<Executor> {
     signal.throwIfAborted()
     const opening = (this.#opening ??= this.#open(FIRST_RETRY_MS))

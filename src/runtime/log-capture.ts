@@ -1,13 +1,13 @@
 import type { Readable } from 'node:stream'
 import type { LogStream, TaskIo, TaskLogs } from '../model/task.ts'
 
-/** Time between two pieces of output that is not kept, milliseconds. */
+/** Delay between reads while throttling. */
 const SLOW_MS = 10
 
-/** Without a limit, only this much of each stream is kept, and the app is slowed after each such amount. */
+/** Without a limit, only this much of each stream is kept, and the app is throttled once per window. */
 const WINDOW_BYTES = 256 * 1024
 
-/** Passes on what an app prints and keeps it, up to `limit` bytes of each stream. A warm process has no limit. */
+/** Forwards and captures an app's output, up to `limit` bytes per stream. Warm processes have no limit. */
 export class LogCapture {
   readonly #limit: number
   readonly #onLog: TaskIo['onLog']
@@ -32,8 +32,8 @@ export class LogCapture {
   }
 
   /**
-   * To be called after each piece. Once an app prints more than is kept it has to wait: to read it all would take more
-   * of the processor than the app may use.
+   * Call after each read. Applies backpressure once output exceeds the limit, because draining it at full speed could
+   * cost the node more CPU than the app is allowed.
    */
   slowDown(from: Readable): void {
     if (!this.#truncated && this.#bytesSincePause < WINDOW_BYTES) return

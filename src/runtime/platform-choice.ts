@@ -1,14 +1,14 @@
 import type { Manifest, Platform } from '../model/block.ts'
 
-/** What says where a block can run. */
+/** The manifest fields that determine the platform. */
 type Wishes = Pick<Manifest, 'platform' | 'platform_config' | 'entrypoint'>
 
 const STOCK_IMAGE =
   /^(?:(?:docker\.io|index\.docker\.io)\/)?(?:library\/)?python(?::[\w.-]+)?(?:@sha256:[0-9a-f]{64})?$/
 
 /**
- * Where a block runs: one for containers in `python-wasm` instead, where that is allowed and possible.
- * @param onContainers told why it is not possible
+ * Picks a block's platform, running container blocks as `python-wasm` if that is allowed and possible.
+ * @param onContainers called with the reason if it is not possible
  */
 export function choosePlatform(manifest: Wishes, allowWasm: boolean, onContainers: (why: string) => void): Platform {
   const { platform, platform_config } = manifest
@@ -20,8 +20,8 @@ export function choosePlatform(manifest: Wishes, allowWasm: boolean, onContainer
 }
 
 /**
- * Why a block for containers cannot run as `python-wasm` instead; undefined where it can. A stock Python image has
- * nothing but the standard library, as `python-wasm` does.
+ * Why a container block cannot run as `python-wasm`, if it cannot. Stock Python images qualify because they too have
+ * only the standard library.
  */
 function whyNoWasm({ entrypoint, platform_config }: Wishes): string | undefined {
   const image = platform_config.container ?? ''

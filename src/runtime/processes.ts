@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { processExists } from '../fs/work-folder.ts'
 
-/** The id of a process and the time of its start, because the system gives its id to a later process. */
+/** A process mark is the pid plus the start time, which stays unique when pids are reused. */
 export function processMark(pid: number = process.pid): string | undefined {
   return look(pid)?.mark
 }
@@ -21,14 +21,13 @@ export function isAlive(mark: string): boolean {
   if (!Number.isSafeInteger(pid) || pid <= 0) return false
   if (!hasProcfs()) return processExists(pid)
   const seen = look(pid)
-  // one that has ended stays in the list until its parent, or who took its place, has looked at it
+  // an exited process stays listed as a zombie until it is reaped
   return seen?.mark === mark && seen.state !== 'Z'
 }
 
 /**
- * The mark of a process that an app may control, as it can the first one of an engine's container. By holding up an
- * `execve` there, it keeps those waiting for minutes who ask for the time of the start. So this has the ids of the
- * process in all its namespaces instead: only the first one of another container could get the same.
+ * Mark for a process that an app may control, such as a container's PID 1. Stalling an `execve` there blocks reads of
+ * the start time for minutes, so this uses NSpid, which only another container's PID 1 could share.
  */
 export function markByIds(pid: number): string | undefined {
   return lookAtStatus(pid)?.mark
@@ -36,16 +35,16 @@ export function markByIds(pid: number): string | undefined {
 
 const BY_IDS = ':'
 
-/** Whether any thread of the process with this mark is left. Without its first one it looks as if it had ended. */
+/** Whether any thread of the process is alive. It appears as a zombie once its main thread exits. */
 export function hasThreads(mark: string): boolean {
   const pid = Number.parseInt(mark)
   const seen = mark.includes(BY_IDS) ? lookAtStatus(pid) : look(pid)
-  // without free descriptors nothing can be read of any process
+  // /proc is unreadable when we are out of file descriptors
   if (seen === undefined) return signalProcess(pid, 0)
   return seen.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
 }
 
-/** The mark of a process of this group. An id that was told a while ago may be that of another program by now. */
+/** The process's mark if it is in this process group. Guards against reuse of a pid reported earlier. */
 export function markInGroup(pid: number, group: number | undefined): string | undefined {
   const seen = look(pid)
   return seen?.group === group ? seen?.mark : undefined
@@ -87,30 +86,30 @@ export function signalProcess(pid: number, signal: NodeJS.Signals | 0): boolean 
 }
 
 /**
- * The limit for dumps of an app's memory. At any other, also at 0, each crash has Linux start the machine's handler for
- * them, such as apport: as root, and outside of all limits of the app.
+ * RLIMIT_CORE for apps. With any other value, even 0, Linux runs the crash handler (such as apport) as root and
+ * outside the app's limits.
  */
 export const DUMP_BYTES = 1
 
-/** That limit, or 0 where this user may have no more. */
+/** `DUMP_BYTES`, or 0 if the user's hard limit is 0. */
 export function dumpBytesOfUser(): number {
   const limits = process.platform === 'linux' ? readFileSync('/proc/self/limits', 'utf8') : ''
   return /^Max core file size +0 +0 /m.test(limits) ? 0 : DUMP_BYTES
 }
 
 /**
- * What a shell does before it becomes a process that runs an app: where memory runs out the kernel ends that one first,
- * and where it crashes nothing of its memory goes to the disk. A shell itself counts that limit in blocks.
+ * Shell prelude for app processes: makes them the OOM killer's first choice and disables core dumps. Prefers prlimit
+ * because ulimit counts in blocks.
  */
 export const GIVE_WAY =
   'echo 500 2> /dev/null > /proc/self/oom_score_adj; ' +
   `PATH=/usr/bin:/bin:$PATH prlimit --pid=$$ --core=${DUMP_BYTES} 2> /dev/null || ulimit -c 0`
 
-/** What each process of a program may lock in memory. The files that it was given count for its node. */
+/** RLIMIT_MEMLOCK per process. Locked input files would be charged to the node. */
 export const LOCKED_KIB = 64
 
 /**
- * Has a process step back behind others. What it starts later does so too.
+ * Lowers the priority of a process and its future children.
  * @param niceness 0 to 19
  */
 export function stepBack(pid: number | undefined, niceness: number): void {
@@ -118,7 +117,7 @@ export function stepBack(pid: number | undefined, niceness: number): void {
   try {
     setPriority(pid, niceness)
   } catch {
-    // it has ended by itself
+    // already exited
     return
   }
   if (process.platform === 'linux') void stepBackAsSession(pid, niceness)
@@ -127,42 +126,42 @@ export function stepBack(pid: number | undefined, niceness: number): void {
 const SESSION_TRIES = 50
 const SESSION_RETRY_MS = 200
 
-/** Most systems share the processor among sessions first, and priorities count only within each. */
+/** With autogroup scheduling, the usual default, niceness applies only within a session; renice that too. */
 async function stepBackAsSession(pid: number, niceness: number): Promise<void> {
   const stat = (await processFile(pid, 'stat')) ?? ''
   const [, , , session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  // else it would be that of other programs too
+  // a shared session would affect other programs
   if (session !== String(pid)) return
   for (let tries = 0; tries < SESSION_TRIES; tries++) {
     try {
       return await writeFile(`/proc/${pid}/autogroup`, String(niceness), { flag: 'r+' })
     } catch (error) {
-      // the kernel takes ten changes a second from all users; without such groups, or the process, there is no file
+      // EAGAIN is the system-wide limit of ten changes per second; otherwise the autogroup or process is gone
       if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return
     }
     await delay(SESSION_RETRY_MS, undefined, { ref: false })
   }
 }
 
-/** The part of the processor for a niceness, where `usual` is that of any program. A step means a fifth less. */
+/** Converts niceness to a CPU weight, starting from the default weight. Each step is 20 % less. */
 export function processorShares(niceness: number, usual: number): number {
   return Math.max(1, Math.round(usual / 1.25 ** niceness))
 }
 
-/** What Linux tells of a process in one of its files, such as `status`; undefined when the process has ended. */
+/** Reads `/proc/<pid>/<file>`; undefined if the process has exited. */
 export async function processFile(pid: number | string, file: string): Promise<string | undefined> {
   return await readFile(`/proc/${pid}/${file}`, 'utf8').catch(() => undefined)
 }
 
 /**
- * The processes that these users have started; none elsewhere than on Linux. Any other user can give a process the name
- * and the words of theirs, and keep those waiting who ask for its words.
+ * Pids of these users' processes (Linux only). Other users' processes can spoof their name and arguments, and block
+ * readers of their cmdline.
  */
 export async function processesOf(users: readonly number[]): Promise<readonly number[]> {
-  // synchronous: /proc is in memory, and five trips through the thread pool for each process slow a start down
+  // synchronous: /proc is in memory, and five thread pool round trips per process slow startup
   const isOfUsers = (pid: number): boolean => {
     try {
-      // another user's status can have half a megabyte of groups; a set-uid program is root's here, whoever called it
+      // stat first: another user's status can list 0.5 MB of groups. Setuid processes appear as root's here.
       const owner = statSync(`/proc/${pid}`).uid
       if (owner !== 0 && !users.includes(owner)) return false
       return users.includes(Number(/\nUid:\t(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]))
@@ -174,10 +173,10 @@ export async function processesOf(users: readonly number[]): Promise<readonly nu
   return pids.filter(isOfUsers)
 }
 
-/** Of the words of a process. Any can give itself gigabytes of them, at no cost to itself. */
+/** Any process can inflate its cmdline to gigabytes at no cost. */
 const MOST_WORDS_BYTES = 256 * 1024
 
-/** How Linux says that a process was called. */
+/** Reads a process's arguments from /proc. */
 export async function processWords(pid: number | string): Promise<readonly string[]> {
   const start = createReadStream(`/proc/${pid}/cmdline`, { end: MOST_WORDS_BYTES })
   return (await text(start).catch(() => '')).split('\0')

@@ -1,11 +1,9 @@
 import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
 
-/** Sandboxes that are kept ready take up to 250 MiB each. Without a task for this long they end, milliseconds. */
+/** Idle timeout for prestarted sandboxes, which take up to 250 MiB each. */
 export const SANDBOX_IDLE_MS = 60_000
 
-/**
- * An executor that keeps no sandbox ready until a task comes or is expected, and none after a while without tasks.
- */
+/** Keeps an executor resting (no prestarted sandboxes) until a task is expected, and again after an idle timeout. */
 export class RestingExecutor implements Executor {
   readonly platform: Executor['platform']
   readonly isolation: Executor['isolation']
@@ -13,13 +11,12 @@ export class RestingExecutor implements Executor {
   readonly #idleMs: number
   readonly #onError: (error: unknown) => void
   #running = 0
-  /** by the machine's owner */
   #isToldToRest = false
   #isResting = true
   #isClosed = false
   #timer: NodeJS.Timeout | undefined
 
-  /** @param inner at rest */
+  /** @param inner must be resting */
   constructor(inner: Executor, onError: (error: unknown) => void, idleMs = SANDBOX_IDLE_MS) {
     this.platform = inner.platform
     this.isolation = inner.isolation
@@ -44,17 +41,17 @@ export class RestingExecutor implements Executor {
   }
 
   async expectTask(appHash: string): Promise<void> {
-    // while tasks run, a start would take processor time from them
+    // prestarting would take CPU from running tasks
     if (this.#running > 0 || this.#isToldToRest || this.#isClosed) return
-    // only tasks put the rest off: a stranger's announcements would keep all sandboxes in memory
+    // only tasks extend the timeout, or an untrusted peer's announcements could keep all sandboxes in memory
     if (this.#isResting) this.#restLater()
     await this.#rest(false)
     if (!this.#isResting) await this.#inner.expectTask?.(appHash)
   }
 
-  /** For the machine's owner: until it may work again, no sandbox is made ready. */
+  /** Pauses or resumes prestarting on behalf of the machine's owner. */
   async setResting(resting: boolean): Promise<void> {
-    // less may be lent than before
+    // forward even if unchanged, because the number of slots may have dropped
     if (this.#isToldToRest === resting) return this.#isResting ? undefined : await this.#inner.setResting?.(false)
     this.#isToldToRest = resting
     clearTimeout(this.#timer)

@@ -17,14 +17,14 @@ import {
 
 const MIB = 1024 * 1024
 
-/** Folders and whatever else an app may make beside its result files. */
+/** Allowance for directories and other entries on top of the result files. */
 export const EXTRA_ENTRIES = 4096
 
-/** The folder to which a task writes its results. Its size is limited. */
+/** A task's size-limited output directory. */
 export interface ResultArea {
-  /** folder of the host */
+  /** host path */
   readonly path: string
-  /** The limit that is reached, if one is. To be called again and again while the task runs. */
+  /** Returns the exceeded quota, if any. Poll it while the task runs. */
   fullness: () => Promise<Full | undefined>
 }
 
@@ -40,18 +40,18 @@ export interface Owner {
 }
 
 /**
- * The size at which the kernel cuts off each file of a task, bytes. It is more than its results may have: else a file
- * that was cut off would pass for a whole one, where a script goes on after the program that wrote it.
+ * RLIMIT_FSIZE in bytes. It exceeds the output limit, so that a truncated file is never accepted as complete when a
+ * script ignores the writer's failure.
  */
 export function largestFile({ outputBytes, memoryMiB, cacheBytes = 0 }: Limits): number {
   return Math.max(MIB, outputBytes + 1, cacheBytes + MIB, Math.floor((memoryMiB * MIB) / 2))
 }
 
-/** Makes folders for results below one that is there. */
+/** Creates result directories under an existing parent. */
 export class ResultAreas {
   readonly #dir: string
   readonly #owner: Owner
-  /** by path: the bytes that the last look found */
+  /** last measured bytes, by path */
   readonly #taken = new Map<string, number>()
 
   constructor(dir: string, owner: Owner) {
@@ -59,7 +59,7 @@ export class ResultAreas {
     this.#owner = owner
   }
 
-  /** Room that all areas took when they were last looked at, bytes. */
+  /** Total of the last measurements. */
   get bytes(): number {
     return [...this.#taken.values()].reduce((sum, bytes) => sum + bytes, 0)
   }
@@ -70,7 +70,7 @@ export class ResultAreas {
     if (process.getuid?.() === 0) await chown(path, this.#owner.uid, this.#owner.gid)
     this.#taken.set(path, 0)
     const note = (bytes: number): void => {
-      // a look may end after the task
+      // a scan may finish after the task
       if (this.#taken.has(path)) this.#taken.set(path, bytes)
     }
     return { path, fullness: async () => await measure(path, size, note) }
@@ -79,15 +79,12 @@ export class ResultAreas {
   /** Removes the area of a task that has ended. */
   async release({ path }: ResultArea): Promise<void> {
     this.#taken.delete(path)
-    // an engine may take a container for ended that runs on, and not all are in reach of the node
+    // a container that its engine considers dead may still run, and the node cannot always kill it
     await removeFolder(path, { mayChange: true })
   }
 }
 
-/**
- * Measures a folder, and stops as soon as a limit is reached.
- * @param note told its bytes where none is
- */
+/** Measures a directory, stopping at the first exceeded limit. Reports its size if none is exceeded. */
 async function measure(root: string, size: AreaSize, note: (bytes: number) => void): Promise<Full | undefined> {
   if (await isDiskLow(root)) return 'disk'
   let files = 0
@@ -105,9 +102,9 @@ async function measure(root: string, size: AreaSize, note: (bytes: number) => vo
   return undefined
 }
 
-/** The room that each entry takes as a file. Names need not be text. */
+/** Yields each entry's disk usage (0 for non-files). Names need not be valid UTF-8. */
 export async function* entriesBelow(root: string): AsyncGenerator<number> {
-  // in parts: whole paths of all that wait in one deep folder would take half a gigabyte
+  // share the parent prefix: full paths for one deep directory's children could take 0.5 GB
   const folders: (readonly Buffer[])[] = [[Buffer.from(root)]]
   let top: Buffer | undefined
   for (let parts = folders.pop(); parts !== undefined; parts = folders.pop()) {
@@ -115,8 +112,8 @@ export async function* entriesBelow(root: string): AsyncGenerator<number> {
     const opened = await open(folder, FOLDER_ITSELF).catch(unlessHidden)
     if (opened === undefined) continue
     try {
-      // An app can swap any folder for a link at any moment, and would learn by its limits which files this machine has
-      // and how large they are. So only what is open counts, and only if that is in the area.
+      // TOCTOU: an app can swap a directory for a symlink and use its quota as an oracle for host files and their
+      // sizes. So read through the descriptor, after checking that it is inside the area.
       const here = HAS_PROC ? Buffer.from(`/proc/self/fd/${opened.fd}`) : folder
       const place = Buffer.concat([HAS_PROC ? await readlink(here, 'buffer') : folder, SLASH])
       top ??= place
@@ -138,7 +135,7 @@ const HAS_PROC = process.platform === 'linux'
 const FOLDER_ITSELF = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 const SLASH = Buffer.from('/')
 
-/** Something was removed after it was listed, unless the app has closed a folder, or made it deeper than any path. */
+/** Ignores entries removed since listing; rethrows for unreadable or too deeply nested directories. */
 function unlessHidden(error: unknown): undefined {
   if (isUnmeasurable(error)) throw error
 }
@@ -155,10 +152,9 @@ function unlessClosed(error: unknown): undefined {
 }
 
 /**
- * Checks the files in a results folder and passes them to the collector, in path order. Only plain files inside the
- * folder are opened. The container must have ended, so that nothing changes any more.
- *
- * @returns the number of bytes, or what is wrong with the results
+ * Validates result files and passes them to the collector in path order. Opens only regular files inside the
+ * directory. The container must have exited, so that nothing can change.
+ * @returns the total size, or the validation failure
  */
 export async function collectResults(
   root: string,
@@ -173,7 +169,9 @@ export async function collectResults(
     signal.throwIfAborted()
     const handle = await open(join(root, path), FILE_ITSELF).catch(unlessClosed)
     if (handle === undefined)
-      return { failure: outputInvalidFailure(`the rights of the result ${JSON.stringify(path)} forbid reading it`) }
+      return {
+        failure: outputInvalidFailure(`the permissions of the result ${JSON.stringify(path)} forbid reading it`)
+      }
     try {
       const stat = await handle.stat()
       if (!stat.isFile()) return { failure: outputInvalidFailure(`the result ${JSON.stringify(path)} is not a file`) }
@@ -203,8 +201,8 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
       const path = folder === '' ? entry.name : `${folder}/${entry.name}`
       const failure = outputNamesFailure((chars += path.length), limits)
       if (failure !== undefined) return { failure }
-      // this character stands for bytes that are no text, and no file would be found by it
-      const problem = path.includes('\ufffd') ? 'is no text' : pathProblem(path)
+      // U+FFFD replaces invalid UTF-8, so the decoded name would not resolve
+      const problem = path.includes('\ufffd') ? 'is not valid UTF-8' : pathProblem(path)
       if (problem !== undefined)
         return {
           failure: outputInvalidFailure(`the name of the result ${JSON.stringify(path.slice(0, 200))} ${problem}`)
@@ -215,7 +213,7 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
         return {
           failure: outputInvalidFailure(
             `the result ${JSON.stringify(path.slice(0, 200))} is ${kindOf(entry)}; ` +
-              'only files and folders can be results'
+              'only files and directories can be results'
           )
         }
       if (paths.length > limits.outputFiles || folders.length > limits.outputFiles)

@@ -4,7 +4,7 @@ import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
 import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure, timeoutFailure } from './failures.ts'
 
-/** A deadline that stands still while the task it measures is paused. Times are in milliseconds. */
+/** A deadline that does not advance while its task is paused. */
 export class RunClock {
   readonly #onEnd: () => void
   #leftMs = 0
@@ -17,7 +17,7 @@ export class RunClock {
     this.#onEnd = onEnd
   }
 
-  /** Time it has run, pauses left out. */
+  /** Elapsed time, excluding pauses. */
   get ranMs(): number {
     return this.#ranMs + (this.#since === undefined ? 0 : performance.now() - this.#since)
   }
@@ -26,10 +26,10 @@ export class RunClock {
     return this.#isPaused
   }
 
-  /** From now on the deadline is `ms` of running time away. */
+  /** Resets the deadline to `ms` of running time. */
   restart(ms: number): void {
     this.#halt()
-    // with none left it would pass for stopped, and not run after a pause
+    // 0 means stopped, and would not resume after a pause
     this.#leftMs = Math.max(1, ms)
     if (!this.#isPaused) this.#run()
   }
@@ -66,20 +66,14 @@ export class RunClock {
   }
 }
 
-/** Time between two checks of a running program, milliseconds. */
+/** Polling interval. */
 const CHECK_MS = 100
-/** A program that runs for longer than this after it was ended is out of reach, milliseconds. */
+/** A program that survives a kill for this long is considered lost. */
 const MAX_END_MS = 30_000
-/**
- * Processor time in one pause, milliseconds. The kernel lets some system calls run to their end first, and an app can
- * make those take hours.
- */
+/** CPU time allowed per pause. Freezing waits for some system calls, which an app can stretch to hours. */
 const MOST_PAUSED_CPU_MS = 10_000
 
-/**
- * Node has four threads for all work with files, that of the database and the look at the disk among it. An app can
- * keep one waiting that lists its folder.
- */
+/** An app can block a directory listing, so keep two of libuv's four threads for the database and disk checks. */
 const fewChecks = pLimit(2)
 
 interface RunBounds {
@@ -87,27 +81,27 @@ interface RunBounds {
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
   /**
-   * What programs of the same task took that were said to be missing, milliseconds. It counts as this one's time: an
-   * app can do all its work, and then say so itself.
+   * Time used by earlier entry commands that were reported missing. It counts towards the limit, because an app could
+   * do its work and then fake that error.
    */
   readonly spentMs?: number
 }
 
-/** A running program, as its watch sees it. */
+/** A program supervised by `RunWatch`. */
 export interface Watched {
-  /** a folder on the disk to which it may write */
+  /** a directory on the disk it writes to */
   readonly folder: string
   /** Returns the limit that it has reached, if any. */
   check: () => Promise<Failure | undefined>
-  /** Holds it to the cores that are lent now. Returns why it has to end where that cannot be done. */
+  /** Applies the current CPU limit. Returns a failure if it must be killed instead. */
   limitCores: () => Promise<Failure | undefined>
-  /** its processor time as `limitCores` last read it, milliseconds */
+  /** CPU time as last read by `limitCores` */
   readonly cpuMs?: number
   setPaused: (isPaused: boolean) => Promise<void>
   kill: () => Promise<void> | void
 }
 
-/** Pauses a running program with its gate, and ends it at a limit of its task, or when the signal aborts. */
+/** Supervises a program: pauses it while its gate is closed, and kills it on abort or when it exceeds a limit. */
 export class RunWatch {
   readonly #program: Watched
   readonly #gate: RunGate | undefined
@@ -120,15 +114,15 @@ export class RunWatch {
   #gateTurns: Promise<void> = Promise.resolve()
   readonly #lookTimers: NodeJS.Timeout[] = []
   #endTimer: NodeJS.Timeout | undefined
-  /** the one that it is in, with the processor time that was first read in it */
+  /** the current pause and its first CPU reading */
   #pause: { cpuMs?: number } | undefined
   #isOver = false
   #giveUp: () => void = () => undefined
-  /** resolves when the program does not end though it was killed */
+  /** resolves if the program survives being killed */
   readonly lost = new Promise<void>(resolve => {
     this.#giveUp = resolve
   })
-  /** why the program was ended, if it was */
+  /** why the program was killed, if it was */
   stopped: Failure | undefined
 
   constructor({ limits, signal, gate, spentMs = 0 }: RunBounds, program: Watched) {
@@ -143,17 +137,17 @@ export class RunWatch {
     this.#leaveGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
     this.#repeat(async () => await fewChecks(async () => (this.#isOver ? undefined : await program.check())))
-    // apart from the checks, which an app can make take minutes
+    // separate loops, because an app can stall `check` for minutes
     this.#repeat(async () => await this.#limitCores())
     this.#repeat(async () => ((await isDiskLow(program.folder)) ? areaFull('disk', limits) : undefined))
   }
 
-  /** Pauses are left out. */
+  /** Excludes pauses. */
   get ranMs(): number {
     return this.#spentMs + this.#clock.ranMs
   }
 
-  /** To be called when the program has ended. */
+  /** Call after the program exits. */
   end(): void {
     this.#isOver = true
     this.#clock.stop()
@@ -163,7 +157,7 @@ export class RunWatch {
     this.#signal.removeEventListener('abort', this.#onAbort)
   }
 
-  /** Looks again and again, with a rest after each look, and ends the program at the first failure. */
+  /** Repeats a check with a delay after each run, and kills the program at the first failure. */
   #repeat(look: () => Promise<Failure | undefined>): void {
     const timer = setTimeout(() => {
       look().then(
@@ -190,11 +184,11 @@ export class RunWatch {
     this.#gateTurns = this.#gateTurns
       .then(async () => {
         const shut = this.#gate?.isOpen === false
-        // the gate may have changed again meanwhile, and nothing can be paused twice
+        // the gate may have changed again, and pausing twice is an error
         if (!this.#isOver && this.stopped === undefined && shut !== this.#clock.isPaused) await this.#setPaused(shut)
       })
       .catch(() => {
-        // the machine's owner comes first: what cannot be paused is ended
+        // the owner has priority, so kill what cannot be paused
         this.#stop(cancelledFailure())
       })
   }
@@ -211,10 +205,10 @@ export class RunWatch {
     if (this.stopped !== undefined || this.#isOver) return
     this.stopped = failure
     this.#endTimer = setTimeout(this.#giveUp, MAX_END_MS)
-    // at once: processes that make others faster than they are stopped would keep the gate from its turn
+    // kill immediately: a fork bomb could hold up the pending pause
     void this.#program.kill()
     void this.#gateTurns.then(async () => {
-      // a frozen program does not end
+      // a frozen program cannot exit
       if (this.#clock.isPaused) await this.#setPaused(false).catch(() => undefined)
       await this.#program.kill()
     })

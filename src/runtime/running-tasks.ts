@@ -1,9 +1,9 @@
 import type { TaskIo, TaskOutcome } from '../model/task.ts'
 
-/** The tasks of one executor, which end when it closes. */
+/** Tracks an executor's tasks and aborts them when it closes. */
 export class RunningTasks {
   readonly #closing = new AbortController()
-  /** each with a signal of its own: Node 20 keeps something of all that ever depended on a lasting one */
+  /** one controller per task, because on Node 20 `AbortSignal.any` leaks through a long-lived signal */
   readonly #running = new Map<Promise<TaskOutcome>, AbortController>()
 
   /** Aborts when the executor closes. */

@@ -32,7 +32,7 @@ export async function selfTestFailure(
     return { message, stderr: logs.stderr, ...(exitCode === undefined ? {} : { exitCode }) }
   }
   if (results.size === 1 && results.get('copy')?.equals(INPUT) === true) return undefined
-  return { message: 'a task that copies its input gave something else', stderr: '' }
+  return { message: 'the self-test output differs from its input', stderr: '' }
 }
 
 /**

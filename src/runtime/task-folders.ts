@@ -14,36 +14,33 @@ import type { ResultArea, ResultAreas } from './result-area.ts'
 import { APP_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
 import { fileBytes } from '../fs/read-file.ts'
 
-/** A folder of the host, and its path in the sandbox. */
+/** A host directory and its path in the sandbox. */
 export interface Mount {
   readonly host: string
   readonly target: string
   readonly writable: boolean
 }
 
-/** A task's folders on the host, and where its sandbox shows them. */
+/** A task's host directories and their mounts. */
 export interface TaskFolders {
   readonly area: ResultArea
   readonly mounts: readonly Mount[]
   readonly env: Readonly<Record<string, string>>
-  /** Removes all of them. */
   remove: () => Promise<void>
 }
 
 interface FolderServices {
-  /** the folder for the input files of all tasks */
+  /** parent of all tasks' input directories */
   readonly inputs: string
   readonly apps: AppFolders
   readonly areas: ResultAreas
-  /**
-   * true where nothing keeps a task from changing its input: it gets copies then, because a link leads into the store
-   */
+  /** copy inputs if the task could modify them, since writing to a hard link would corrupt the store */
   readonly copies?: boolean
-  /** maps the path of a user cache to one that the sandbox's user can follow */
+  /** maps a user cache's path to one that the sandbox user can traverse */
   readonly cachePath?: (path: string) => string
 }
 
-/** Makes the folders of a task: app, input and extra files to read, and one folder to write. */
+/** Creates a task's directories: read-only app, input and extra files, and a writable output. */
 export async function taskFolders(
   task: Task,
   { inputs, apps, areas, copies, cachePath = path => path }: FolderServices,
@@ -92,32 +89,34 @@ export async function taskFolders(
   }
 }
 
-/** Makes a folder that every user may pass through, and none may list. The umask of a node would close it. */
+/** Creates a directory that other users can traverse but not list, regardless of umask. */
 export async function passableFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true })
   await chmod(path, 0o711)
 }
 
-/** Folders of apps that are kept for later tasks, and how much they may take together, bytes. */
+/** Limits of the app directory cache. */
 const MAX_APPS = 32
 const MAX_APP_BYTES = 1024 ** 3
 
 /**
- * Writes files below a folder, readable and executable for every user.
- *
- * @param share a stored file may be linked instead of copied
- * @returns how many files and folders it made
- * @throws NS_E_PATH_UNSAFE for a path that leaves the folder, NS_E_TOO_LARGE for too many folders
+ * Writes files under a directory, world-readable and executable.
+ * @param share hard-link stored files instead of copying them
+ * @returns the number of files and directories created
+ * @throws NS_E_PATH_UNSAFE on path traversal, NS_E_TOO_LARGE for too many directories
  */
 async function placeFiles(
   dir: string,
   files: readonly InputFile[],
   options: { share: boolean; signal?: AbortSignal }
 ): Promise<number> {
-  // they would take hours to make and to remove, outside of the task's time, and their names are in memory
+  // too many directories would cost memory, and hours outside the task's time limit to create and remove
   const folders = countFolders(files.map(({ path }) => path))
   if (folders > LIMITS.folders)
-    throw new NightshiftError('NS_E_TOO_LARGE', `its files are in ${folders} folders, ${LIMITS.folders} are allowed`)
+    throw new NightshiftError(
+      'NS_E_TOO_LARGE',
+      `its files are in ${folders} directories, ${LIMITS.folders} are allowed`
+    )
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])
@@ -137,11 +136,11 @@ async function placeFiles(
   return files.length + made.size
 }
 
-/** Makes a folder and those above it up to one in `made`. The umask of a node would close them to containers. */
+/** Like `mkdir -p` up to an ancestor in `made`, but readable by containers regardless of umask. */
 async function makeReadable(folder: string, made: Set<string>): Promise<void> {
   if (made.has(folder)) return
   await makeReadable(dirname(folder), made)
-  // the names of a few files can have millions of them
+  // a few paths can imply millions of directories
   await withinDisk(folder, FOLDER_BYTES, async () => await mkdir(folder))
   await chmod(folder, 0o755)
   made.add(folder)
@@ -161,7 +160,7 @@ async function placeFile(path: string, file: InputFile, share: boolean): Promise
       await chmod(path, 0o444)
       return
     } catch {
-      // Links fail between file systems, and when there are too many. A copy serves as well.
+      // hard links fail across file systems or at the link limit; fall back to a copy
     }
   }
   const flags = constants.COPYFILE_EXCL | constants.COPYFILE_FICLONE
@@ -170,11 +169,11 @@ async function placeFile(path: string, file: InputFile, share: boolean): Promise
 }
 
 const FOLDER_BYTES = 4096
-/** Bytes of all copies that are being made. */
+/** Bytes of all copies in progress. */
 let copying = 0
 
 /**
- * Makes a copy if that leaves the last space of the disk: stored content counts once, however many files it becomes.
+ * Runs a copy only if the disk reserve survives it. Stored content is counted once but can be copied many times.
  * @throws TaskFailure
  */
 async function withinDisk(path: string, bytes: number, copy: () => Promise<void>): Promise<void> {
@@ -192,7 +191,7 @@ interface KeptApp {
   bytes: number
 }
 
-/** App folders by the key of their bundle. All tasks of an app mount the same folder, read-only. */
+/** LRU cache of app directories by bundle key. All tasks of an app mount the same one, read-only. */
 export class AppFolders {
   readonly #dir: string
   readonly #mostBytes: number
@@ -204,7 +203,7 @@ export class AppFolders {
     this.#mostBytes = Math.min(MAX_APP_BYTES, mostBytes)
   }
 
-  /** Returns the folder. It stays until the caller calls `release`. */
+  /** Returns the directory and pins it until `release`. */
   async acquire(key: string, bundle: readonly InputFile[]): Promise<string> {
     this.#users.set(key, (this.#users.get(key) ?? 0) + 1)
     try {
@@ -214,7 +213,7 @@ export class AppFolders {
         this.#ready.set(key, known)
         return await known.path
       }
-      // files without a byte can have gigabytes of folders
+      // even empty files can need gigabytes of directories
       const path = this.#make(bundle, names => (app.bytes += names * FOLDER_BYTES))
       const app: KeptApp = { path, bytes: bundle.reduce((sum, { size }) => sum + size, 0) }
       this.#ready.set(key, app)

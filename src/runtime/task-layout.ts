@@ -1,13 +1,13 @@
 import { extname } from 'node:path/posix'
 import type { InputFile, Task } from '../model/task.ts'
 
-/** The folder of the bundle in a sandbox, which is also the working directory. */
+/** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
 
 export const USER_CACHE_DIR = '/cache/user'
 export const SHARED_CACHE_DIR = '/cache/shared'
 
-/** Folders in a sandbox, by the variables that name them. */
+/** Sandbox directories by environment variable. */
 const SANDBOX_DIRS = {
   SOURCE_DIR: '/source',
   CHUNKS_DIR: '/chunks',
@@ -16,7 +16,7 @@ const SANDBOX_DIRS = {
   OUTPUT_DIR: '/output'
 } as const
 
-/** Where a sandbox shows a task its folders, and the environment that tells the task. */
+/** A task's sandbox paths and environment. */
 interface TaskLayout {
   readonly inputDir: string
   readonly outputDir: string
@@ -24,13 +24,13 @@ interface TaskLayout {
   readonly env: Readonly<Record<string, string>>
 }
 
-/** Files that a task reads beside its input. */
+/** Additional read-only files for a task. */
 interface ExtraFolder {
-  /** the variable that names it */
+  /** environment variable name */
   readonly name: string
-  /** the folder in the sandbox */
+  /** directory in the sandbox */
   readonly target: string
-  /** what the variable holds: the folder, or the one file in it */
+  /** the variable's value: the directory, or its only file */
   readonly value: string
   readonly files: readonly InputFile[]
 }
@@ -76,19 +76,19 @@ function extraFoldersOf({ extraFiles, extraInputs }: Task): readonly ExtraFolder
   ]
 }
 
-/** Equal on every machine, so that equal inputs give equal results. */
+/** Identical on every machine, for reproducible results. */
 const SAME_EVERYWHERE = {
   HOME: '/tmp',
   HOSTNAME: 'nightshift',
   LANG: 'C.UTF-8',
   LC_ALL: 'C.UTF-8',
   PYTHONHASHSEED: '0',
-  // the start of 1980: ZIP has no earlier time
+  // 1980-01-01, the earliest ZIP timestamp
   SOURCE_DATE_EPOCH: '315532800',
   TZ: 'UTC'
 } as const
 
-/** Numeric libraries read their number of threads here. The sums of floats depend on it. */
+/** Thread count variables of numeric libraries. Floating-point sums depend on the count. */
 const THREADS = [
   'OMP_NUM_THREADS',
   'OPENBLAS_NUM_THREADS',

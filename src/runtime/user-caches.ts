@@ -11,7 +11,7 @@ import { SCRATCH_FOLDER, USER_CACHES_FOLDER } from './containers/folders.ts'
 import { entriesBelow, isUnmeasurable } from './result-area.ts'
 import { passableFolder } from './task-folders.ts'
 
-/** Of a node's disk limit, for all caches together. Images take up to half. */
+/** Share of the node's disk limit for all caches. Images take up to half. */
 const DISK_SHARE = 1 / 4
 /** For a node without a disk limit. */
 const DEFAULT_QUOTA_BYTES = 10 * 1024 ** 3
@@ -90,7 +90,7 @@ export class UserCaches {
     return gib === undefined ? DEFAULT_QUOTA_BYTES : Math.floor(gib * 1024 ** 3 * DISK_SHARE)
   }
 
-  /** Those that new tasks can get. */
+  /** Caches that have not been evicted. */
   get #live(): Cache[] {
     return [...this.#caches].filter(({ overflow }) => overflow === undefined)
   }

@@ -7,7 +7,7 @@ import type { ResultContent } from './result-content.ts'
 import { makeAccessible, permissions, readTarget } from './tree.ts'
 import { yieldIfBusy } from './yield.ts'
 
-/** A result is one message. */
+/** A result must fit in one message. */
 const MAX_CHANGES = LIMITS.changedPaths
 const COMPARE_BYTES = 1024 * 1024
 

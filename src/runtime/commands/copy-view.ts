@@ -33,7 +33,7 @@ export class CopyView implements View {
   readonly cwd: string
   readonly #layout: ViewLayout
   readonly #copy: StagingArea
-  /** before a path, leads a command to the original, and marks a symlink as a stand-in */
+  /** prefix under which commands reach the originals; also identifies placeholder symlinks */
   readonly #realPrefix: string
   readonly #compared: readonly string[]
   #baseline: Map<string, SourcedEntry> | undefined
@@ -99,7 +99,7 @@ export class CopyView implements View {
       staged.delete(path)
     }
     for (const { path, stats } of touched) {
-      // committing a stand-in would put a dangling symlink where the user expects the file
+      // committing a placeholder would put a dangling symlink where the user expects the file
       if (stats.isSymbolicLink() && readTarget(dir + path).startsWith(`${this.#realPrefix}/`))
         throw new Error(`the command moved a file that was not copied for it to ${path}`)
       const before = staged.get(path)

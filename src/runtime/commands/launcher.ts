@@ -46,7 +46,7 @@ export interface RunListener {
   readonly onBackground: () => void
 }
 
-/** The worker's end of one launcher process. A request that fails ends the process. */
+/** Client for one launcher process. A failed request terminates the process. */
 export class Launcher {
   readonly #child: ChildProcessWithoutNullStreams
   readonly #closed: Promise<void>

@@ -27,7 +27,7 @@ function sumMiB(text: string, kibibytes: RegExp): number {
 
 export interface MemoryClaim {
   readonly reservedMiB: number
-  /** it may not borrow */
+  /** the reservation is a hard limit */
   readonly isLimit: boolean
   usedMiB: number
 }

@@ -24,7 +24,7 @@ interface Mount {
   dirty: readonly string[]
 }
 
-/** A copy-on-write view: the launcher mounts overlays inside bubblewrap, and mounts one anew after a write to it. */
+/** A copy-on-write view: the launcher mounts overlays inside bubblewrap and remounts those that were written to. */
 export class OverlayView implements View {
   readonly launcher: Launcher
   readonly cwd: string

@@ -39,7 +39,7 @@ interface Invocation {
   readonly argv: readonly string[]
 }
 
-/** Runs one command and holds it to its limits. Its clock stands still while the gate is closed. */
+/** Runs one command and enforces its limits. Time does not count while the gate is closed. */
 export async function supervise(
   launcher: Launcher,
   { cwd, stdin, env, argv }: Invocation,
@@ -67,7 +67,7 @@ export async function supervise(
     memory.usedMiB = usedMiB
     peakMiB = Math.max(peakMiB, usedMiB)
     if (!pool.mustEnd(memory)) return
-    // at once, or the others would be ended for the same shortage
+    // release the claim now, or other commands would be killed for the same shortage
     pool.claims.delete(memory)
     failure = memoryFailure(memory)
     kill()

@@ -19,7 +19,7 @@ import { isWithin } from '../host/machine-programs.ts'
 
 const MAX_SYMLINK_DEPTH = 40
 const MAX_ENTRIES = 200_000
-/** Each machine has its own. */
+/** Machine-specific, so never transferred. */
 const SYSTEM_DIRECTORIES = ['/usr', '/bin', '/sbin', '/lib', '/lib64', '/etc', '/dev', '/proc', '/sys', '/nix', '/snap']
 
 export function lstatIfExists(path: string): Stats | undefined {

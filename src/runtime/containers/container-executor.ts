@@ -22,29 +22,25 @@ import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
 import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
 
 export interface ContainerExecutorOptions {
-  /**
-   * the engine's socket, or `none` to do without one; default: the first that works at the time of the self-test, and
-   * none where none does
-   */
+  /** engine socket, or `none` for engineless containers; default: detected by the self-test, else engineless */
   readonly socket?: string
-  /** this node's id, a label of its containers */
+  /** node id, used as a container label */
   readonly node: string
-  /** a folder that this executor has for itself and that the engine sees under the same path */
+  /** exclusive to this executor; the engine must see it at the same path */
   readonly scratchDir: string
-  /** containers that run at the same time; as many again are created ahead */
+  /** concurrent containers; the same number again are created in advance */
   readonly slots: number
-  /** cores of one container */
   readonly coresPerSlot: number
-  /** most that one may ask for; default: those of all */
+  /** maximum cores per container; default: the total of all slots */
   readonly cores?: number
   readonly rules: ImageRules
-  /** the owner takes containers of strangers and members too; default false */
+  /** also accept containers from members and untrusted peers; default false */
   readonly ofOthers?: boolean
-  /** names of images that the owner allows and denies now; default: all are allowed */
+  /** current image allowlist and denylist; default: allow all */
   readonly imageNames?: () => OwnerRules['images'] | undefined
-  /** tasks that ask for it may reach the internet, but not this machine's network; default false */
+  /** let tasks request internet access, excluding the local network; default false */
   readonly egress?: boolean
-  /** the public addresses at which peers say that they see this machine; default: none */
+  /** this machine's public addresses as observed by peers; default: none */
   readonly seenAt?: () => readonly string[]
   /** the engine's name of an OCI runtime that every container must use */
   readonly runtime?: string
@@ -56,10 +52,10 @@ export interface ContainerExecutorOptions {
   readonly log?: (message: string) => void
 }
 
-/** In place of an engine's socket: containers run without one. */
+/** Socket value that selects engineless containers. */
 export const NO_ENGINE = 'none'
 
-/** What a task may ask of this machine's containers. */
+/** Container capabilities that a task may request. */
 interface ContainerFeatures {
   readonly runtimes: readonly string[]
   readonly egress: boolean
@@ -80,7 +76,7 @@ export class ContainerExecutor implements Executor {
   readonly #gpus: GpuPool
   readonly #tasks = new RunningTasks()
   readonly #used = { cpuMs: 0, trafficBytes: 0 }
-  /** the count is of the whole process */
+  /** baseline, because the counter is process-wide */
   readonly #registryBytesBefore = registryTraffic()
   #workspace: Workspace | undefined
   /** containers without an engine */
@@ -98,17 +94,17 @@ export class ContainerExecutor implements Executor {
     this.#gpus = options.gpus ?? new GpuPool()
   }
 
-  /** Processor time that was measured of all containers so far, milliseconds. */
+  /** Cumulative measured CPU time of all containers. */
   get cpuMs(): number {
     return this.#used.cpuMs
   }
 
-  /** Traffic that was measured of all containers so far, with that for images from registries, bytes. */
+  /** Cumulative network traffic of all containers, including registry pulls. */
   get trafficBytes(): number {
     return this.#used.trafficBytes + registryTraffic() - this.#registryBytesBefore
   }
 
-  /** Room that the images of tasks take, and the results of those that run, bytes. */
+  /** Disk used by task images and by the results of running tasks. */
   get diskBytes(): number {
     const place = this.#workspace ?? this.#direct
     return place === undefined ? 0 : place.images.bytes + place.areas.bytes
@@ -128,7 +124,7 @@ export class ContainerExecutor implements Executor {
     }
   }
 
-  /** Why apps of other people must not run in these containers; known once the self-test has passed. */
+  /** Why these containers are unsafe for other people's apps. Valid after the self-test. */
   get exposure(): Exposure | undefined {
     if (this.#options.ofOthers !== true) return NOT_OPENED
     const workspace = this.#workspace
@@ -138,8 +134,9 @@ export class ContainerExecutor implements Executor {
   }
 
   /**
-   * Connects to an engine, or does without one; removes what a killed node left, and runs a task. May be repeated.
-   * @throws NS_E_PLATFORM when containers cannot run here
+   * Connects to an engine or falls back to engineless mode, cleans up after a crashed node and runs a test task. Can
+   * be called repeatedly.
+   * @throws NS_E_PLATFORM if containers cannot run here
    */
   async selfTest(signal: AbortSignal): Promise<void> {
     await this.#closeParts()
@@ -150,7 +147,7 @@ export class ContainerExecutor implements Executor {
         await this.#openEngine(socket, signal)
         return
       } catch (error) {
-        // the owner wants this engine and no other
+        // no fallback from an explicitly configured engine
         if (named !== undefined || signal.aborted) throw error
         this.#log(`The engine at ${socket} is not used: ${errorMessage(error)}`)
       }
@@ -162,7 +159,7 @@ export class ContainerExecutor implements Executor {
     const { scratchDir, rules, coresPerSlot, slots, cores = coresPerSlot * slots, niceness, runtime } = this.#options
     if (runtime !== undefined)
       throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, which needs an engine`, {
-        remedy: 'start Docker; the worker tries again by itself'
+        remedy: 'start Docker; the worker retries automatically'
       })
     const direct = await DirectContainers.open({
       scratchDir,
@@ -218,7 +215,7 @@ export class ContainerExecutor implements Executor {
     this.#workspace = workspace
   }
 
-  /** Resolves when the engine answers, rejects when it does not. */
+  /** Rejects if the engine does not respond. */
   async ping(signal: AbortSignal): Promise<void> {
     if (this.#direct !== undefined) return
     if (this.#workspace === undefined) throw new NightshiftError('NS_E_PLATFORM', 'no engine is connected')
@@ -231,7 +228,7 @@ export class ContainerExecutor implements Executor {
     return socket !== undefined && existsSync(socket)
   }
 
-  /** The engine's image of this name; undefined without one, or without an engine. */
+  /** Looks up an image in the engine; undefined if it is missing or there is no engine. */
   async localImage(reference: string): Promise<LocalImage | undefined> {
     if (this.#workspace === undefined) return undefined
     const image = this.#workspace.engine.api.getImage(reference)
@@ -260,7 +257,7 @@ export class ContainerExecutor implements Executor {
     isTrusted = false
   ): Promise<(() => void) | FailedOutcome> {
     const images = (this.#workspace ?? this.#direct)?.images
-    if (images === undefined) return withoutRun(sandboxFailure('the container engine is away'))
+    if (images === undefined) return withoutRun(sandboxFailure('the container engine is unavailable'))
     try {
       await images.acquire(image, imagePart, signal, from, sender, isTrusted)
       return () => images.release(image)
@@ -286,11 +283,13 @@ export class ContainerExecutor implements Executor {
   async #testEngine(workspace: Workspace, signal: AbortSignal): Promise<void> {
     const { runtime } = this.#options
     const { name, runtimes } = workspace.engine.info
-    // Docker refuses one that it does not have
+    // Docker rejects an unknown runtime itself
     if (runtime !== undefined && name === 'podman' && !runtimes.includes(runtime))
-      throw new NightshiftError('NS_E_PLATFORM', `containers must run in ${runtime} here, and Podman takes another`, {
-        remedy: `start Podman with "--runtime ${runtime}", or use Docker; the worker tries again by itself`
-      })
+      throw new NightshiftError(
+        'NS_E_PLATFORM',
+        `containers must run in ${runtime} here, but Podman uses another runtime`,
+        { remedy: `start Podman with "--runtime ${runtime}", or use Docker; the worker retries automatically` }
+      )
     const image = await importEmptyImage(workspace.engine, this.#mark)
     const beforeStart: TaskHost['beforeStart'] = async container => {
       this.#canEndAll = name === 'docker' || (await firstProcessOf(container)) !== undefined
@@ -310,7 +309,7 @@ export class ContainerExecutor implements Executor {
         throw new NightshiftError(
           'NS_E_PLATFORM',
           `the engine at ${workspace.engine.socket} cannot run tasks: ${why}`,
-          { remedy: 'repair the engine; the worker tries again by itself' }
+          { remedy: 'repair the engine; the worker retries automatically' }
         )
       }
     } finally {
@@ -326,7 +325,7 @@ export class ContainerExecutor implements Executor {
     try {
       const workspace = this.#workspace
       if (workspace === undefined && this.#direct === undefined)
-        return withoutRun(sandboxFailure('the container engine is away'))
+        return withoutRun(sandboxFailure('the container engine is unavailable'))
       const refusal = this.#refusal(task, container)
       if (refusal !== undefined) return withoutRun(refusal)
       if (workspace === undefined)
@@ -372,16 +371,16 @@ export class ContainerExecutor implements Executor {
     }
   }
 
-  /** What a task may ask for: only what the owner names, because another runtime may isolate less. */
+  /** Offers only the configured runtime, because another may give weaker isolation. */
   #runtimes(known: readonly string[]): readonly string[] {
     return known.filter(name => name === this.#options.runtime)
   }
 
-  /** Why this machine does not take a task; undefined when it does. */
+  /** The reason to reject a task, if any. */
   #refusal(task: Task, container: ContainerTask): Failure | undefined {
     const refuse = (message: string): Failure => ({ failureClass: 'transport', code: 'SANDBOX_UNAVAILABLE', message })
     if (container.network !== 'none' && container.isOwn !== true && this.features?.egress !== true)
-      return refuse('the task asks for network egress, which this machine does not give')
+      return refuse('the task asks for network egress, which this machine does not allow')
     const runtime = container.runtime
     if (runtime !== undefined && this.features?.runtimes.includes(runtime) !== true)
       return refuse(`the task asks for the runtime ${runtime}, which this machine does not offer`)

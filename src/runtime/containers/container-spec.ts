@@ -15,28 +15,28 @@ import { engineGpuEdits } from '../gpus/containers.ts'
 const MIB = 1024 * 1024
 const MAX_OPEN_FILES = 4096
 
-/** Of one user on the whole machine, in all containers together. */
+/** RLIMIT_NPROC: per user, across all containers on the machine. */
 const MAX_PROCESSES = 8192
 
-/** Size of `/dev/shm`, also in containers that no engine starts. */
+/** Size of `/dev/shm`, including in engineless containers. */
 export const SHM_BYTES = 64 * MIB
 /**
- * It is empty in all containers, so that they open no terminals. The kernel works on the input of each in threads of
- * its own, which no control group counts or pauses: a few bytes keep a core busy.
+ * Masked so that containers cannot open ptys. Terminal input is processed by kernel threads that no cgroup accounts
+ * for or freezes, and a few bytes can saturate a core.
  */
 export const TERMINALS = '/dev/pts'
 
-/** Size of a temporary folder. Its files count as memory of the task. */
+/** Maximum tmpfs size. Its files count towards the task's memory. */
 const MAX_TMP_MIB = 4096
 
-/** Size of each volume that an image declares. It is in memory and ends with the container. */
+/** Size of the tmpfs behind each volume that an image declares. */
 const VOLUME_MIB = 16
 
 const MAX_VOLUMES = LIMITS.imageVolumes
 
 /**
- * Docker forgets a container so long after its runtime has said that there is nothing to kill, see `killProcesses`.
- * The usual ten seconds are over before it kills the first process by itself.
+ * How long Docker tracks a container after its runtime reports nothing to kill (see `killProcesses`). The default of
+ * 10 s expires before Docker kills PID 1 directly.
  */
 const GIVE_UP_SECONDS = 60
 
@@ -45,9 +45,9 @@ const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
 export interface ContainerPlan {
   readonly task: Task
   readonly container: ContainerTask
-  /** the engine's name for exactly this image */
+  /** the engine's immutable image id */
   readonly imageId: string
-  /** folders that the image declares as volumes */
+  /** directories that the image declares as volumes */
   readonly volumes: readonly string[]
   /** names of the image's own labels */
   readonly imageLabels: readonly string[]
@@ -61,23 +61,23 @@ export interface ContainerPlan {
   readonly niceness: number
   /** the network for a task that may reach the internet */
   readonly egressNetwork?: string | undefined
-  /** a filter of system calls that is stricter than the engine's own, as the engine takes it */
+  /** seccomp profile in the engine's format, stricter than its default */
   readonly systemCalls?: string | undefined
   readonly runtime?: string | undefined
   readonly devices: readonly GpuAccess[]
   readonly imageEnv?: Readonly<Record<string, string>> | undefined
-  /** whether an init process collects the task's orphans; false only where the engine has none */
+  /** run an init process to reap orphans; false only if the engine has none */
   readonly init: boolean
 }
 
-/** All that a container may do. Every restriction on a stranger's app is in here. */
+/** Builds the container configuration, including every restriction on untrusted apps. */
 export function containerSpec(plan: ContainerPlan, engine: EngineInfo): ContainerCreateOptions {
   const { task, container } = plan
   const memory = task.limits.memoryMiB * MIB
   const tmpMiB = Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(task.limits.memoryMiB / 2)))
   const dumpBytes = engine.rootless ? dumpBytesOfUser() : DUMP_BYTES
   const [program = '', ...args] = plan.command
-  // it takes such a first process for the system's own, and lets it write control groups
+  // Podman would enable systemd mode, which makes cgroups writable
   if (engine.name === 'podman' && !plan.init && posix.basename(program) === 'systemd')
     throw new TaskFailure(sandboxFailure('Podman runs no program with the name systemd here'))
   const gpus = engineGpuEdits(plan.devices, engine, withShortPath({ ...plan.imageEnv, ...plan.env }))
@@ -89,7 +89,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     WorkingDir: APP_DIR,
     User: plan.user,
     Hostname: 'nightshift',
-    // other programs of this machine, such as a reverse proxy, may obey labels: those of the image say nothing here
+    // blank the image's labels, because host software such as a reverse proxy may act on them
     Labels: { ...Object.fromEntries(plan.imageLabels.map(name => [name, ''])), ...plan.labels },
     AttachStdin: false,
     AttachStdout: true,
@@ -127,7 +127,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         { Name: 'nofile', Soft: MAX_OPEN_FILES, Hard: MAX_OPEN_FILES },
         { Name: 'memlock', Soft: LOCKED_KIB * 1024, Hard: LOCKED_KIB * 1024 },
         { Name: 'core', Soft: dumpBytes, Hard: dumpBytes },
-        // Without a value Podman sets one that it may not set.
+        // Podman's default exceeds what it is permitted to set
         ...(engine.name === 'podman' ? [{ Name: 'nproc', Soft: MAX_PROCESSES, Hard: MAX_PROCESSES }] : []),
         { Name: 'fsize', Soft: largestFile(task.limits), Hard: largestFile(task.limits) }
       ],
@@ -136,7 +136,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         ...(task.userCache === undefined ? { [USER_CACHE_DIR]: `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777` } : {}),
         [SHARED_CACHE_DIR]: EMPTY_FOLDER,
         [TERMINALS]: EMPTY_FOLDER,
-        // Podman shows keys of the machine there, such as those of a subscription with Red Hat
+        // Podman exposes host secrets there, such as Red Hat subscription keys
         ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),
         ...Object.fromEntries(volumesOf(plan).map(path => [path, `rw,nosuid,nodev,size=${VOLUME_MIB}m,mode=1777`]))
       },
@@ -156,11 +156,11 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
 }
 
 /**
- * The volumes that the image declares, in the spelling of engines. One that nothing is mounted at would become a folder
- * of the machine, which the app could fill.
+ * The image's declared volumes, normalized as engines do. Each needs a mount, or the engine would back it with a host
+ * directory that the app could fill.
  */
 function volumesOf({ volumes, container }: ContainerPlan): readonly string[] {
-  // what follows a colon is no part of the path for Podman, which then makes the volume itself
+  // Podman truncates the path at a colon and then creates the volume itself
   if (volumes.length > MAX_VOLUMES || volumes.some(path => path.includes(':')))
     throw new TaskFailure({
       failureClass: 'transport',
@@ -170,7 +170,7 @@ function volumesOf({ volumes, container }: ContainerPlan): readonly string[] {
   return volumes.map(path => posix.normalize(path).replace(/(?<=.)\/$/, ''))
 }
 
-/** Cores as an engine counts them. */
+/** Converts cores to the engine's NanoCpus unit. */
 export function nanoCpus(cores: number): number {
   return Math.max(10_000_000, Math.round(cores * 1e9))
 }

@@ -25,28 +25,28 @@ interface RunBounds {
   readonly area: ResultArea
   readonly usage: UsageReader
   readonly sockets: Pick<SocketLimits, 'around'>
-  /** sums over all containers */
+  /** totals across containers */
   readonly used: { cpuMs: number }
-  /** awaited when its output is attached: under Podman its first process is there then, and waits */
+  /** awaited after attaching; under Podman, PID 1 already exists then and is waiting to start */
   readonly beforeStart?: ((container: Docker.Container) => Promise<void>) | undefined
-  /** gets its first process once it runs; it must not go on where this fails */
+  /** installs the firewall once PID 1 runs; the container is killed if this fails */
   readonly fence?: ((pid: number, containerId: string) => Promise<void>) | undefined
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
   /** see `RunWatch` */
   readonly spentMs?: number
-  /** most that it may use at the moment */
+  /** current CPU limit */
   readonly cores: () => number
   readonly onCpu?: TaskIo['onCpu']
   readonly onStart?: TaskIo['onStart']
-  /** those with which it was made, perhaps long before it has got a slot */
+  /** CPU limit at creation, which may be long before the container gets a slot */
   readonly madeCores: number
 }
 
-/** The image does not have the program, or cannot run it. Another one may be tried. */
+/** The program is missing from the image or not executable. The caller may try another. */
 export class ProgramMissing extends Error {
-  /** of the task so far; undefined where no container has started */
+  /** task time used so far; undefined if no container started */
   readonly wallMs: number | undefined
 
   constructor(message: string, wallMs?: number) {
@@ -56,10 +56,8 @@ export class ProgramMissing extends Error {
 }
 
 /**
- * Starts a container, reads its output, and resolves when it has ended. It is killed when it reaches a limit of the
- * task, or when the signal aborts.
- *
- * @throws ProgramMissing when its program could not start
+ * Runs a container to completion and captures its output. Kills it on abort or when it exceeds a task limit.
+ * @throws ProgramMissing if its program could not start
  */
 export async function runContainer(container: Docker.Container, bounds: RunBounds): Promise<ProgramEnd> {
   const { engine, limits, signal, logs } = bounds
@@ -80,7 +78,7 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
       await running.readUsage()
       return { ...running.peak, oomKilled: await running.ranOutOfMemory }
     })
-    // a short one has ended before the watch looks
+    // a short-lived container exits before the first poll
     void running.readUsage()
     const fenced = running.fence()
     const end = await Promise.race([container.wait() as Promise<{ StatusCode: number }>, watch.lost])
@@ -116,13 +114,13 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
 const COMMAND_MS = 10_000
 
 /**
- * A rootless Podman may drop the limits of processes without a word. A service of the machine then writes all addresses
- * of an app that crashes to its disk, gigabytes of empty ones too, and keeps them after the task.
- * @param container with its output attached: from then on its first process is there, and waits for the start
+ * Disables core dumps, since rootless Podman may silently drop rlimits. The host's crash handler would write an app's
+ * whole address space, including gigabytes of untouched pages, and keep it after the task.
+ * @param container must be attached, so that PID 1 exists and is waiting to start
  */
 async function forbidDumps(container: Docker.Container): Promise<void> {
   const { Pid } = (await container.inspect()).State
-  // an engine in a virtual machine has other processes than this node
+  // the pid is meaningless here if the engine runs in a VM
   if ((await processFile(Pid, 'mountinfo'))?.includes(container.id) !== true) return
   const args = [`--pid=${Pid}`, `--core=${dumpBytesOfUser()}`]
   await promisify(execFile)('prlimit', args, { timeout: COMMAND_MS }).catch((error: unknown) => {
@@ -155,7 +153,7 @@ function missingProgram(exitCode: number, logs: LogCapture): string | undefined 
 
 const PERIOD_US = 100_000
 
-/** Podman does not know Docker's way to ask, or says yes and changes nothing. */
+/** Podman rejects or silently ignores Docker's update request. */
 async function setCores(container: Docker.Container, engine: EngineInfo['name'], cores: number): Promise<void> {
   if (engine === 'docker') {
     await container.update({ NanoCpus: nanoCpus(cores) })
@@ -165,24 +163,24 @@ async function setCores(container: Docker.Container, engine: EngineInfo['name'],
   await askPodman(container, 'POST', `containers/${container.id}/update`, { cpu })
 }
 
-/** The part of each task changes a little with their number, which is not worth the work that it has done. */
+/** CPU shares vary slightly with the number of tasks; that does not justify discarding a task's work. */
 const CORES_TOLERANCE = 1.25
 const END_KNOWN_MS = 10_000
-/** Shorter, as one that cannot be paused and has not ended runs on meanwhile. */
+/** Kept short, because a live container that failed to pause keeps running meanwhile. */
 const JUST_ENDED_MS = 1000
 
-/** A container that is measured by the kernel's files. */
+/** A running container, measured through cgroup and proc files. */
 class RunningContainer implements Watched {
   readonly folder: string
   readonly #container: Docker.Container
   readonly #bounds: RunBounds
   readonly #deleted: DeletedFiles
   #firstProcess: number | undefined
-  /** the last that its engine was asked for */
+  /** the limit last requested from the engine */
   #askedCores: number
   #heldCores: number
   peak = { cpuMs: 0, peakBytes: 0 }
-  /** as far as `lookAtMemory` has seen */
+  /** as observed by `lookAtMemory` */
   ranOutOfMemory = Promise.resolve(false)
 
   constructor(container: Docker.Container, bounds: RunBounds) {
@@ -215,13 +213,13 @@ class RunningContainer implements Watched {
       }
   }
 
-  /** Podman before 5 does not tell when the kernel has ended a process. Its control group does, while that is there. */
+  /** Podman before 5 does not report OOM kills, so read them from the cgroup while it exists. */
   lookAtMemory(): void {
     const looks = [this.ranOutOfMemory, this.#bounds.usage.ranOutOfMemory(this.#container.id)]
     this.ranOutOfMemory = Promise.all(looks).then(found => found.includes(true))
   }
 
-  /** Kills it where it cannot be fenced, and says why. */
+  /** Installs the firewall. On error, kills the container and returns the failure. */
   async fence(): Promise<Failure | undefined> {
     try {
       await this.#bounds.fence?.(await this.#findProcess(), this.#container.id)
@@ -229,15 +227,15 @@ class RunningContainer implements Watched {
     } catch (error) {
       if (await this.#hasEnded()) return undefined
       await this.kill()
-      return sandboxFailure(`its network could not be fenced: ${errorMessage(error)}`)
+      return sandboxFailure(`its firewall could not be installed: ${errorMessage(error)}`)
     }
   }
 
-  /** The engine knows it a little later than the kernel, which may also hide the process from this node. */
+  /** The engine learns of an exit later than the kernel, and /proc may hide the process from this node. */
   async #hasEnded(): Promise<boolean> {
-    // not by `ns/net`, see `markByIds`
+    // `ns/net` is unsuitable; see `markByIds`
     if (existsSync(`/proc/${this.#firstProcess ?? 0}/net/dev`)) return false
-    // it looks the same where only its first thread has ended
+    // a process whose main thread alone has exited looks the same
     await killProcesses(this.#container)
     return await this.#endsWithin(END_KNOWN_MS)
   }
@@ -249,7 +247,7 @@ class RunningContainer implements Watched {
     )
   }
 
-  /** It has to end where it keeps far more than is lent now: not all engines and runtimes can change a container */
+  /** Applies the current CPU limit. Not every runtime supports that; a task left far above it is cancelled. */
   async limitCores(): Promise<Failure | undefined> {
     this.lookAtMemory()
     await this.readUsage()
@@ -262,26 +260,26 @@ class RunningContainer implements Watched {
       this.#heldCores = cores
       return undefined
     } catch {
-      // without control groups the next one would be held no better
+      // without cgroups, a replacement container would not be limited either
       return this.#heldCores <= cores * CORES_TOLERANCE || !engine.limitsMemory ? undefined : cancelledFailure()
     }
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
     await (isPaused ? this.#container.pause() : this.#container.unpause()).catch(async (error: unknown) => {
-      // one that has just ended cannot be paused either, and its work is done
+      // pausing also fails for a container that has just finished
       if (!(await this.#endsWithin(JUST_ENDED_MS))) throw error
     })
   }
 
-  /** The wait for its end tells what goes wrong. */
+  /** Errors surface through the pending `wait()`. */
   async kill(): Promise<void> {
     await Promise.allSettled([killProcesses(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
   }
 
   async #fullness(): Promise<Full | undefined> {
     const full = await this.#bounds.area.fullness()
-    // no other user sees which files a container has open
+    // only root can list a container's open files
     if (full !== undefined || process.getuid?.() !== 0) return full
     return (await this.#deleted.areTooMany(() => this.#findProcess())) ? 'bytes' : undefined
   }
@@ -291,10 +289,10 @@ class RunningContainer implements Watched {
   }
 }
 
-/** All that stderr has when the init process could not start the program: that of Docker, or of Podman. */
+/** Matches the entire stderr when Docker's or Podman's init fails to exec the program. */
 export const INIT_FAILURE = /^(?:\[FATAL tini \(\d+\)\]|ERROR \(catatonit:\d+\): failed to) (exec [^\n]*)\n$/
 
-/** Longest wait for the rest of the output after a container has ended, milliseconds. */
+/** Timeout for draining output after the container exits. */
 const LAST_OUTPUT_MS = 5000
 
 interface Output {
@@ -323,8 +321,8 @@ async function attachOutput(container: Docker.Container, logs: LogCapture, onEnd
 const HEADER_BYTES = 8
 
 /**
- * Separates stdout and stderr in an engine's stream. Each piece follows a header with its stream (1 or 2) and length.
- * It loops and does not copy, because an app may print a million pieces of one byte.
+ * Demultiplexes an engine's attach stream. Each frame has a header with its stream (1 or 2) and length. Iterative and
+ * zero-copy, because an app may emit a million one-byte frames.
  */
 export class Demux {
   readonly #onPiece: (stream: LogStream, bytes: Uint8Array) => void

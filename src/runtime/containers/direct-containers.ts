@@ -53,7 +53,7 @@ interface Start {
   readonly spentMs: number
 }
 
-/** Containers that this node starts itself, with bubblewrap, from images in folders. */
+/** Engineless containers: started with bubblewrap from unpacked images. */
 export class DirectContainers {
   readonly images: TaskImages
   readonly areas: ResultAreas
@@ -82,7 +82,7 @@ export class DirectContainers {
     this.#apps = containerApps(parts.shared.path, options.rules)
   }
 
-  /** Removes what a killed node left. Throws NS_E_PLATFORM where bubblewrap does not work. */
+  /** Cleans up after a crashed node. Throws NS_E_PLATFORM if bubblewrap does not work. */
   static async open(options: DirectOptions): Promise<DirectContainers> {
     const { scratchDir, rules, imageNames, log } = options
     if ((await detectIsolation()) !== 'namespaces')
@@ -94,7 +94,7 @@ export class DirectContainers {
     await mkdir(scratchDir, { recursive: true, mode: 0o700 })
     const shared = await openSharedFolder(scratchDir)
     try {
-      // first, as it ends the apps of a killed node, whose folders are removed next
+      // kills a crashed node's apps, which must happen before their directories are removed
       const groups = await ControlGroups.open()
       const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
       const store = await FolderImageStore.open(join(shared.path, IMAGES_FOLDER))
@@ -111,7 +111,7 @@ export class DirectContainers {
     }
   }
 
-  /** Whether the kernel holds containers to their memory and cores. Else they are watched from outside. */
+  /** Whether cgroups enforce memory and CPU limits. Otherwise usage is polled. */
   get hasKernelLimits(): boolean {
     return this.#groups?.limitsCpu === true
   }
@@ -214,16 +214,16 @@ export class DirectContainers {
   }
 }
 
-/** containers of this process so far */
+/** Counter for unique mount points within this process. */
 let opened = 0
 
 const isRoot = process.getuid?.() === 0
-/** The user of all containers, on the machine as well as inside: `nobody` under root, and any other node's own user. */
+/** The container user, on the host and inside: `nobody` if the node is root, otherwise the node's user. */
 const OWNER = isRoot
   ? { uid: 65534, gid: CONTAINER_GROUP }
   : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
-/** The folder for everything that containers see, under a path that their user may follow. */
+/** The directory holding all container mounts, at a path that the container user can traverse. */
 interface SharedFolder {
   readonly path: string
   readonly close: () => Promise<void>
@@ -232,13 +232,13 @@ interface SharedFolder {
 const SHARED_PATHS = '/run/nightshift-containers'
 
 /**
- * A node run by root keeps its data where no other user may look, and starts containers as another user. So their
- * folder gets a second path, which only their group may follow.
+ * A root node's data directory is private, but its containers run as another user. So the scratch directory is
+ * bind-mounted at a second path that only the container group can traverse.
  */
 async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
   if (!isRoot) return { path: scratchDir, close: () => Promise.resolve() }
   await mkdir(SHARED_PATHS, { recursive: true, mode: 0o710 })
-  // the list of processes names these folders to every user of the machine
+  // the process list reveals these paths to all local users
   await chown(SHARED_PATHS, 0, OWNER.gid)
   await chmod(SHARED_PATHS, 0o710)
   for (const name of await readdir(SHARED_PATHS))
@@ -249,7 +249,7 @@ async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
     await run('mount', ['--bind', scratchDir, path], { timeout: COMMAND_MS })
   } catch (error) {
     await rmdir(path)
-    throw new NightshiftError('NS_E_PLATFORM', `containers have no folder to run in: ${errorMessage(error)}`, {
+    throw new NightshiftError('NS_E_PLATFORM', `cannot mount the container scratch directory: ${errorMessage(error)}`, {
       remedy: 'run the worker as a user that is not root, or install Docker or Podman'
     })
   }
@@ -258,6 +258,6 @@ async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
 
 async function unmount(path: string): Promise<void> {
   await run('umount', ['--lazy', '--recursive', path], { timeout: COMMAND_MS }).catch(() => undefined)
-  // what is still mounted there stays, and nothing of it is removed
+  // not recursive, so nothing is deleted if the unmount failed
   await rmdir(path).catch(() => undefined)
 }

@@ -21,9 +21,9 @@ import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
 
 const MIB = 1024 * 1024
 const NOBODY = '65534'
-/** Of root's containers, on the machine. Systems give it to no account, while many services have that of `nobody`. */
+/** Host gid of a root node's containers. Systems leave it unassigned, whereas many services share `nobody`'s. */
 export const CONTAINER_GROUP = 65529
-/** Sizes as in containers of an engine, see `containerSpec`. */
+/** Same sizes as in `containerSpec`. */
 const MAX_TMP_BYTES = 4096 * MIB
 const VOLUME_BYTES = 16 * MIB
 
@@ -35,12 +35,12 @@ export interface DirectRun {
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
-  /** the container has the network of this machine */
+  /** share the host network */
   readonly hasNetwork: boolean
   readonly gpus?: readonly GpuAccess[]
 }
 
-/** All that a container may do when no engine starts it. Every restriction on a stranger's app is in here. */
+/** Builds the command for an engineless container, including every restriction on untrusted apps. */
 export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const { image, folders, command, limits, group, hasNetwork, gpus = [] } = run
   const memory = limits.memoryMiB * MIB
@@ -82,13 +82,12 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   }
 }
 
-/** Outside of its namespaces, too, a container's user must not be root. */
+/** The container user must not map to root on the host. */
 const AS_NOBODY = ['setpriv', '--reuid', NOBODY, '--regid', String(CONTAINER_GROUP), '--clear-groups', '--']
 
 const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** Which servers know the addresses of names. */
 const RESOLVER = '/etc/resolv.conf'
 
-/** Programs count their processors here. */
+/** Programs read the CPU count here. */
 const CPUS = '/sys/devices/system/cpu'

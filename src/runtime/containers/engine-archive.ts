@@ -11,9 +11,9 @@ export interface EngineLayer extends Omit<PackedFile, 'name'> {
 }
 
 /**
- * The files of an archive for `docker load`. The config is rewritten to hold only variables and volumes: Podman would
- * fill a variable without a value from its own environment.
- * @param architecture of the engine: Docker leaves an image for another packed until a container is made of it
+ * Builds an archive for `docker load`. The config is reduced to variables and volumes, because Podman fills a
+ * valueless variable from its own environment.
+ * @param architecture the engine's; Docker defers unpacking a foreign image until a container is created
  */
 export async function* engineArchive(
   image: Image,
@@ -34,7 +34,7 @@ export async function* engineArchive(
   )
 }
 
-/** The layers of a trusted image as they are, which lets an engine share them between images, and the top layer. */
+/** A trusted image's unmodified layers, which the engine can share between images, followed by the top layer. */
 export async function* originalLayers(image: Image, content: ImageContent): AsyncGenerator<EngineLayer> {
   for (const [i, part] of image.layers.entries())
     yield { size: part.size, data: content.layer(part, i), diffId: content.diffIds[i] ?? '' }
@@ -42,19 +42,19 @@ export async function* originalLayers(image: Image, content: ImageContent): Asyn
   yield { size: top.length, data: [top], diffId: `sha256:${createHash('sha256').update(top).digest('hex')}` }
 }
 
-/** A folder in memory gets the rights of the one that it covers. */
+/** A tmpfs inherits the mode of the directory it covers. */
 const WRITABLE: readonly string[] = ['tmp', 'cache/user', 'var/tmp']
 /**
- * Nothing of an image stays in these, nor in writable ones. What is mounted there has names that depend on the task or
- * the engine, and Podman copies all that a folder in memory covers.
+ * Emptied, like the writable directories: mount points in them vary by task or engine, and Podman copies up everything
+ * that a tmpfs covers.
  */
 const EMPTIED = ['extra', 'run', 'cache/shared']
 
 /**
- * Covers what an engine reads or mounts on. A link there could bring a pipe of the app into its way, or have it make
- * folders among the results, which only root can remove. To follow long ones can take it hours, and nothing can end a
- * container before it has started.
- * @param sbinFolder the directory that /sbin is to resolve to; by default /sbin stays as it is
+ * A layer that overrides the paths an engine reads or mounts on. A symlink there could point the engine at the app's
+ * FIFO or make it create root-owned directories among the results. Long symlink chains can take hours to resolve, and
+ * a container cannot be killed before it starts.
+ * @param sbinFolder the directory that /sbin is to resolve to; by default /sbin is unchanged
  */
 export async function topLayer(config: Uint8Array, sbinFolder?: string): Promise<Buffer> {
   const { volumes } = settingsOf(config)
@@ -80,14 +80,14 @@ function withParents(path: string): readonly string[] {
   return names.map((_, i) => names.slice(0, i + 1).join('/'))
 }
 
-/** The same each time, or an image that comes twice at once would stay in the engine without a name. */
+/** Must be deterministic, or concurrent loads of one image would leave a dangling image in the engine. */
 function configOf(image: Image, architecture: string, config: Uint8Array, diffIds: readonly string[]): Buffer {
   const { env, volumes } = settingsOf(config)
   return Buffer.from(
     JSON.stringify({
       architecture,
       os: 'linux',
-      // no two images become one
+      // keeps the ids of different images distinct
       comment: image.config.sha256,
       config: {
         Env: Object.entries(env).map(([name, value]) => `${name}=${value}`),

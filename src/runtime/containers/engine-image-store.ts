@@ -15,13 +15,13 @@ import { askPodman, type ContainerEngine, statusOf } from './engine.ts'
 import { flattenImage } from './flatten-image.ts'
 import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
 
-/** The engine's repository for images that came with tasks. The tag is the hash of the config. */
+/** Repository for task images, tagged by config hash. */
 const REPOSITORY = 'localhost/nightshift/image'
 
-/** Podman first copies an image there: as it was sent, and then unpacked. */
+/** Podman spools images here, first as sent and then decompressed. */
 const COPIES_FOLDER = '/var/tmp'
 
-/** Those of crun, runc, gVisor and Kata, and of the hooks that come with Podman. */
+/** Annotations interpreted by crun, runc, gVisor, Kata and Podman's bundled hooks. */
 const OBEYED_ANNOTATION = /^(run\.oci|module\.wasm|krun|org\.(systemd|criu)|dev\.gvisor|io\.(kata)?containers)\./
 
 interface Coming {
@@ -32,7 +32,7 @@ interface Coming {
 
 const NOTHING: ImageRoom = { bytes: 0, files: 0 }
 
-/** The engine has got an image from another task meanwhile. */
+/** Another task loaded the image in the meantime. */
 class IsThere extends Error {}
 
 /** Images in a container engine. */
@@ -41,23 +41,23 @@ export class EngineImageStore implements ImageStore {
   readonly #engine: ContainerEngine
   /** where untrusted images are flattened */
   readonly #scratchDir: string
-  /** the images that it unpacks at the moment, or is about to */
+  /** imports that are running or queued */
   readonly #coming = new Set<Coming>()
-  /** what images take with all their files: an engine counts what is in files, and a million empty ones as nothing */
+  /** sizes including inodes; engines count only content, so a million empty files would be free */
   readonly #sizes = new Map<string, ImageRoom>()
-  /** by sender: no recall stops an engine that unpacks, so it gets the end of one archive of each at a time */
+  /** one import per sender completes at a time, because unpacking cannot be cancelled */
   readonly #turns = new Limiter(1)
-  /** by key: one that comes again, packed in another way, would leave the first without a name, and so for good */
+  /** per key: importing a differently packed duplicate would leave the first dangling forever */
   readonly #keyTurns = new Limiter(1)
-  /** Docker may name these already, and would unpack them once more for each container, whatever room its disk has */
+  /** Docker may already list these, and would unpack them again per container regardless of free space */
   readonly #unpacking = new Set<string>()
-  /** a rootless Podman copies an image for its first container, to give the files other owners, and keeps that */
+  /** rootless Podman keeps an id-mapped copy of an image, made for its first container */
   readonly #keepsCopy: boolean
-  /** the images that have it */
+  /** images that already have that copy */
   readonly #copied = new WeakSet<ReadyImage>()
-  /** containers that need a copy are made one at a time: each finds what the last one left of the disk */
+  /** serializes creations that need a copy, so each checks the space left by the previous one */
   readonly #copyTurns = new Limiter(1)
-  /** of the container that is being made */
+  /** space reserved for the container being created */
   #copying = NOTHING
 
   constructor(engine: ContainerEngine, scratchDir: string) {
@@ -73,8 +73,8 @@ export class EngineImageStore implements ImageStore {
   }
 
   /**
-   * Has `create` make a container. Nothing stops an engine that copies an image for it at the last space of the disk.
-   * @throws TaskFailure where the copy has no room
+   * Calls `create` after reserving space for the engine's copy of the image, which could otherwise fill the disk.
+   * @throws TaskFailure if the copy does not fit
    */
   async whileCopied<T>(image: ReadyImage, signal: AbortSignal, create: () => Promise<T>): Promise<T> {
     const copy = (): ImageRoom | undefined => (this.#copied.has(image) && !this.copiesLayers ? undefined : image.copy)
@@ -94,9 +94,9 @@ export class EngineImageStore implements ImageStore {
   }
 
   /**
-   * To be called for each container once it is made, and before it starts. Podman before 4.5.1 hands it the annotations
-   * of its image. One that came with a task has none, until the owner pulls one of a stranger that has the same id.
-   * @throws TaskFailure where a runtime would obey one: by these crun drops the filter of system calls, for example
+   * Call between creating and starting each container. Podman before 4.5.1 passes image annotations to the runtime.
+   * Task images have none, unless the owner pulls an untrusted image with the same id.
+   * @throws TaskFailure if a runtime would act on one; crun can be told to drop seccomp, for example
    */
   async checkAnnotations({ id }: ReadyImage, reference: string): Promise<void> {
     const { api, info } = this.#engine
@@ -138,7 +138,7 @@ export class EngineImageStore implements ImageStore {
       throw error
     } finally {
       this.#coming.delete(coming)
-      // an engine may fail while its archive waits for the turn
+      // the engine may fail while the archive is waiting for the locks
       ended.abort()
       const endTurn = await turn?.catch(() => undefined)
       endTurn?.()
@@ -201,7 +201,7 @@ export class EngineImageStore implements ImageStore {
       await Promise.all([packed.then(() => (isWhole = true)), answer])
     } catch (error) {
       cancel()
-      // the disk space stays reserved until then: Podman copies a truncated archive too
+      // keep the disk reservation until the response: Podman copies a truncated archive too
       await answer.catch(() => undefined)
       // Docker may keep an image that it could not unpack
       if (isWhole) await this.remove(key).catch(() => undefined)
@@ -209,13 +209,13 @@ export class EngineImageStore implements ImageStore {
     }
   }
 
-  /** An archive that breaks only ends early: of a request that is cut off, Docker may keep what came for a day. */
+  /** Ends the request cleanly if the archive fails, because Docker may keep an aborted upload for a day. */
   async #send(archive: AsyncIterable<Uint8Array>): Promise<void> {
     const pieces = async function* (): AsyncGenerator<Uint8Array> {
       try {
         yield* archive
       } catch {
-        // its maker tells why
+        // the producer reports the error
       }
     }
     const answered = new AbortController()
@@ -228,8 +228,8 @@ export class EngineImageStore implements ImageStore {
   }
 
   /**
-   * Resolves when the engine may unpack an image, with what ends that turn. Nothing in a turn waits for a peer.
-   * @throws IsThere
+   * Acquires the import locks and returns their release function. Never wait for a peer while holding them.
+   * @throws `IsThere`
    */
   async #takeTurn(from: string, key: string, signal: AbortSignal): Promise<() => void> {
     const ends = [
@@ -251,7 +251,7 @@ export class EngineImageStore implements ImageStore {
     }
   }
 
-  /** @throws TaskFailure when what is coming would take the last space of the engine's disk */
+  /** @throws TaskFailure if pending imports would exhaust the engine's disk */
   async #admit(): Promise<void> {
     const { name, dataDir, containerdDir } = this.#engine.info
     let { bytes: kept, files: keptFiles } = this.#copying
@@ -266,7 +266,7 @@ export class EngineImageStore implements ImageStore {
       ...(containerdDir === undefined ? [] : [isDiskLow(containerdDir, kept, keptFiles)]),
       ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])
     ]
-    // the disk of one in a virtual machine is not ours
+    // the check fails for an engine in a VM, whose disk is not visible here
     const areLow = await Promise.all(looks.map(async look => await look.catch(() => false)))
     if (areLow.includes(true)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
   }
@@ -301,12 +301,12 @@ export class EngineImageStore implements ImageStore {
   async #inspect(name: string, key: string): Promise<ReadyImage | undefined> {
     try {
       const { Id, Config, Size, RepoTags } = await this.#engine.api.getImage(name).inspect()
-      // the id of one that came with a task can be worked out, and must not be a second key for it
+      // a task image's engine id is predictable and must not act as an alias for it
       if (name.startsWith('sha256:') && (RepoTags ?? []).some(tag => tag.includes(`${REPOSITORY}:`))) return undefined
       const { Env, Volumes, Labels } = (Config ?? {}) as Partial<typeof Config>
-      // the owner may have pulled that of a stranger, and Podman would fill these from its own environment
+      // the owner may have pulled an untrusted image, and Podman fills valueless variables from its environment
       if (Env?.some(text => !text.includes('=')) === true) return undefined
-      // Docker gives each container two layers; the bytes that were counted have two copies already
+      // Docker adds two layers per container; the recorded bytes already include two copies
       const copies = this.copiesLayers ? 2 : Number(this.#keepsCopy)
       const { bytes, files } = this.#sizes.get(key) ?? NOTHING
       const copy = copies === 0 ? undefined : { bytes: Math.max(copies * Size, bytes), files: copies * files }
@@ -319,7 +319,7 @@ export class EngineImageStore implements ImageStore {
   }
 }
 
-/** The engine answers in lines of JSON, one of which may be an error. Docker tells some as if they were progress. */
+/** Scans the JSON-lines response for errors. Docker reports some as progress messages. */
 async function readReply(reply: NodeJS.ReadableStream): Promise<void> {
   const text = (await buffer(reply as Readable)).toString('utf8')
   const error = /"(?:error"\s*:\s*"|(?=Error unpacking image))((?:[^"\\]|\\.)*)"/.exec(text)?.[1]

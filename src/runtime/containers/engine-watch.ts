@@ -4,10 +4,10 @@ import type { Logger } from '../../util/logger.ts'
 import { SELF_TEST_MS, type SelfTestListener } from '../executors.ts'
 import type { ContainerExecutor } from './container-executor.ts'
 
-/** Time between two checks of the engine, milliseconds. */
+/** Health check interval. */
 const WATCH_MS = 5000
 
-/** Notices when the container engine goes away, and when it is back and has passed the self-test. */
+/** Detects engine outages, and recovery once the self-test passes again. */
 export class EngineWatch {
   readonly #executor: ContainerExecutor
   readonly #log: Logger
@@ -56,7 +56,7 @@ export class EngineWatch {
       this.#isReported = true
       return
     }
-    this.#log.info({}, 'the container engine is here: containers are offered')
+    this.#log.info({}, 'the container engine is available: containers are offered')
     this.#isWorking = true
     this.#isReported = false
     this.#onChange(true)

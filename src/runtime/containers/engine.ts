@@ -17,22 +17,22 @@ export interface EngineInfo {
   readonly name: 'docker' | 'podman'
   readonly version: string
   readonly cgroupVersion: 1 | 2
-  /** whether the kernel holds containers to their memory: a rootless engine may have no control groups */
+  /** whether memory limits are enforced; a rootless engine may lack cgroups */
   readonly limitsMemory: boolean
   readonly rootless: boolean
-  /** whether the engine maps users of containers to other users of the host */
+  /** whether userns-remap is enabled */
   readonly remapped: boolean
   /** whether containers are confined by SELinux labels */
   readonly selinux: boolean
-  /** whether it can filter the system calls of containers */
+  /** whether seccomp is supported */
   readonly filters: boolean
-  /** whether each layer that it keeps has a copy of all below it */
+  /** whether the storage driver copies all lower layers into each layer */
   readonly copiesLayers: boolean
   readonly runtimes: readonly string[]
   readonly architecture: string
-  /** where it keeps images; on this machine, unless it runs in a virtual one */
+  /** image storage; a local path unless the engine runs in a VM */
   readonly dataDir: string
-  /** where they may be instead, if Docker leaves them to containerd: that does not follow it to another disk */
+  /** set if Docker uses containerd's image store, which does not move with Docker's data root */
   readonly containerdDir?: string | undefined
 }
 
@@ -40,17 +40,16 @@ export interface ContainerEngine {
   readonly socket: string
   readonly api: Docker
   readonly info: EngineInfo
-  /** whether it starts containers of this runtime, or of its usual one, in a gVisor that ignores their filter */
+  /** whether this runtime, or the default one, is a gVisor that ignores seccomp profiles */
   readonly isOpenGvisor: (runtime: string | undefined) => boolean
 }
 
-/** Longest wait for an engine's first answers, milliseconds. */
 const ANSWER_MS = 10_000
 
-/** The part of an engine's answer that is used here. */
+/** The fields we use from the `/info` response. */
 interface InfoAnswer {
   readonly SecurityOptions?: readonly string[] | null
-  /** an older Podman says it only here */
+  /** older Podman reports it only here */
   readonly Rootless?: boolean
   readonly CgroupVersion?: string
   readonly CgroupDriver?: string
@@ -62,9 +61,9 @@ interface InfoAnswer {
   readonly DockerRootDir?: string
 }
 
-/** Connects to the engine behind a socket. Throws NS_E_PLATFORM when none answers. */
+/** Connects to an engine's socket. Throws NS_E_PLATFORM if it does not respond. */
 export async function connectEngine(socket: string, signal: AbortSignal): Promise<ContainerEngine> {
-  // the library would prefer a host that DOCKER_HOST names
+  // unset `host`, or dockerode would prefer DOCKER_HOST
   const api = new Docker({ socketPath: socket, host: undefined, protocol: 'http' })
   const within = deadline(ANSWER_MS, signal)
   try {
@@ -75,7 +74,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
     const options = info.SecurityOptions ?? []
     const rootless = info.Rootless === true || options.some(option => option.includes('rootless'))
     const isRoot = process.getuid?.() === 0
-    // a rootless Podman says that it does in any case, and may drop them without a word
+    // rootless Podman always claims support for limits, but may silently drop them
     const setsLimits = !rootless || (info.CgroupVersion === '2' && info.CgroupDriver === 'systemd')
     const podman = (version.Components ?? []).some((part: { Name: string }) => /podman/i.test(part.Name))
     const usesContainerd = (info.DriverStatus ?? []).flat().includes('io.containerd.snapshotter.v1')
@@ -92,18 +91,18 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         name: podman ? 'podman' : 'docker',
         version: String(version.Version),
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
-        // in version 1 only root has `SocketLimits`
+        // on cgroup v1, `SocketLimits` requires root
         limitsMemory: info.MemoryLimit === true && setsLimits && (info.CgroupVersion === '2' || isRoot),
         rootless,
         remapped: options.some(option => option.includes('userns')),
         selinux: options.some(option => option.includes('selinux')),
         filters: podman || options.some(option => option.includes('seccomp')),
         copiesLayers: info.Driver === 'vfs' || info.Driver === 'native',
-        // Podman lists others too, but takes its usual one whatever a container asks for
+        // Podman lists several runtimes but always uses its default
         runtimes: podman ? [basename(info.DefaultRuntime ?? '')] : Object.keys(info.Runtimes ?? {}),
         architecture: String(version.Arch),
         dataDir: info.DockerRootDir ?? '',
-        // a rootless one has its own
+        // rootless Docker runs its own containerd
         containerdDir: usesContainerd && !rootless ? await containerdFolder() : undefined
       }
     }
@@ -115,9 +114,9 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
   }
 }
 
-/** Where the containerd of this machine keeps images. Docker does not tell it. */
+/** Reads containerd's root directory, which Docker does not report. */
 export async function containerdFolder(settingsFile = '/etc/containerd/config.toml'): Promise<string> {
-  // sections have settings of the same name
+  // top level only: sections have `root` keys too
   const [top = ''] = (await readFile(settingsFile, 'utf8').catch(() => '')).split(/^[ \t]*\[/m)
   return /^[ \t]*root *= *(["'])(\/.*?)\1/m.exec(top)?.[2] ?? '/var/lib/containerd'
 }
@@ -143,14 +142,14 @@ export function socketCandidates(
   ]
 }
 
-/** Some name /tmp, a folder in it, or nothing. Another user's socket there would get the secrets of apps. */
+/** HOME or XDG_RUNTIME_DIR may be empty or in /tmp, where another user's socket would receive app secrets. */
 function socketsBelow(folder: string, ...names: readonly string[]): readonly string[] {
   try {
     const [link, place] = [lstatSync(folder), statSync(folder)]
     const isOwn = [link, place].every(({ uid }) => uid === 0 || uid === process.getuid?.())
     return isAbsolute(folder) && isOwn && (place.mode & 0o002) === 0 ? names.map(name => join(folder, name)) : []
   } catch {
-    // another user may make it at any time
+    // another user could create the missing directory at any time
     return []
   }
 }
@@ -171,7 +170,7 @@ export async function abortable<T>(promise: Promise<T>, signal: AbortSignal): Pr
   }
 }
 
-/** For what only Podman's own API can do or tell. */
+/** Calls Podman's native libpod API. */
 export async function askPodman(
   by: { readonly modem: unknown },
   method: 'GET' | 'POST',
@@ -183,14 +182,14 @@ export async function askPodman(
   return await promisify(modem.dial.bind(modem))(request)
 }
 
-/** Whether an error means that the engine does not answer, or stopped in the middle. */
+/** Whether the engine is unreachable or dropped the connection. */
 export function engineIsGone(error: unknown): boolean {
   const { code, statusCode, message } = error as { code?: string; statusCode?: number; message?: string }
   if (statusCode !== undefined) return false
   return ['ECONNREFUSED', 'ENOENT', 'ECONNRESET', 'EPIPE'].includes(code ?? '') || /socket hang up/.test(message ?? '')
 }
 
-/** The HTTP status of an engine's answer; undefined for other errors. */
+/** HTTP status of an engine error response; undefined for other errors. */
 export function statusOf(error: unknown): number | undefined {
   return (error as { statusCode?: number }).statusCode
 }
@@ -215,14 +214,14 @@ export function engineGone(): Failure {
 export const LABEL = {
   /** id of the container's node */
   node: 'nightshift.node',
-  /** mark of that node's process, which tells whether it still runs */
+  /** the node's process mark, for liveness checks */
   process: 'nightshift.process',
   task: 'nightshift.task'
 } as const
 
 /**
- * Removes containers that a killed node left: all of this node, which must run none now, and those of any node whose
- * process is gone. Returns the ids of their tasks.
+ * Removes orphaned containers: all of this node's (it must be running none) and those of dead nodes. Returns their
+ * task ids.
  */
 export async function removeLeftovers(
   engine: ContainerEngine,
@@ -240,8 +239,8 @@ export async function removeLeftovers(
 }
 
 /**
- * The library would repeat the whole description in the address of its request. That is long, and engines write it to
- * their logs, with the keys that an app is given.
+ * Sends the spec in the body only. dockerode would repeat it in the query string, which engines log, app secrets
+ * included.
  */
 export async function createContainer(
   engine: ContainerEngine,
@@ -250,33 +249,33 @@ export async function createContainer(
   return await engine.api.createContainer({ _query: {}, _body: spec } as Docker.ContainerCreateOptions)
 }
 
-/** The mark of the first process of a container; undefined where that has ended, or is out of this node's reach. */
+/** Process mark of a container's PID 1; undefined if it has exited or this node cannot signal it. */
 export async function firstProcessOf(container: Docker.Container): Promise<string | undefined> {
   const pid = (await container.inspect().catch(() => undefined))?.State.Pid ?? 0
   const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
-  // an engine in a virtual machine has other processes than this node
+  // the pid is meaningless here if the engine runs in a VM
   const isHere = (await processFile(parent, 'cmdline'))?.includes(container.id) === true
   return isHere && signalProcess(pid, 0) ? markByIds(pid) : undefined
 }
 
-/** A container that is paused does not end, however often it is killed. */
+/** A paused container does not exit on SIGKILL. */
 const KILLING_MS = 30_000
 
 /**
- * Kills the processes of a container. Runtimes kill only the first one, and not even that once an app has ended its
- * first thread: they take the container for ended then, so it would run on for good.
+ * Kills all of a container's processes. Runtimes kill only PID 1, and skip even that if its main thread has exited, so
+ * the container would run indefinitely.
  */
 export async function killProcesses(container: Docker.Container): Promise<void> {
   const first = await firstProcessOf(container)
   if (first !== undefined) await endAllProcesses(first, deadline(KILLING_MS)).catch(() => undefined)
 }
 
-/** Podman fails to remove a container that is just ending. A paused one may not end before it is removed. */
+/** Bounded wait for exit: Podman cannot remove an exiting container, but a paused one may exit only on removal. */
 const ENDING_MS = 1000
 
 /**
- * Removes a container with its volumes, and resolves once nothing of it runs. One that is gone already is no error.
- * @param signal ends the wait: an app can have the kernel take minutes to close its files
+ * Removes a container and its volumes, and waits for all its processes to exit. Idempotent.
+ * @param signal aborts the wait; an app can make closing its files take minutes
  */
 export async function removeContainer(engine: ContainerEngine, id: string, signal: AbortSignal): Promise<void> {
   const container = engine.api.getContainer(id)
@@ -286,11 +285,11 @@ export async function removeContainer(engine: ContainerEngine, id: string, signa
   try {
     if (ended !== undefined) await abortable(container.wait(), deadline(ENDING_MS)).catch(() => undefined)
     await removeFromEngine(container).catch(async () => {
-      // an engine does not wait for a slow end
+      // engines time out on a slow exit
       await abortable(Promise.allSettled([container.wait()]), signal)
       await removeFromEngine(container)
     })
-    // Podman forgets one that has not ended, which could still put links into the folders that are removed next
+    // Podman may drop a live container, which could plant symlinks in the directories removed next
     if (first !== undefined && hasThreads(first)) await abortable(Promise.resolve(ended), signal)
   } finally {
     over.abort()
@@ -307,7 +306,7 @@ async function removeFromEngine(container: Docker.Container): Promise<void> {
   }
 }
 
-/** Removes all containers with a label, as `removeContainer` does. It needs nothing but Node, as the node is gone. */
+/** Standalone version of `removeContainer` for all containers with a label. Runs after the node has died. */
 const REMOVE = `
 const [socketPath, filters] = process.argv.slice(1)
 const ask = (method, path, then = () => {}) => {
@@ -339,19 +338,19 @@ ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text
 })`
 
 /**
- * Removes the containers of this process as soon as it is killed: an engine would run them on, past all deadlines,
- * until a node starts here again. A shell waits for that at the end of a pipe, which takes no time and little memory.
- * @param mark of this process, see `LABEL`
- * @returns what ends the watch, once there are no containers
+ * Starts a watchdog that removes this process's containers if it dies; they would otherwise outlive every deadline
+ * until a node restarts. The watchdog is a shell blocked on a pipe, so it costs almost nothing.
+ * @param mark this process's mark; see `LABEL`
+ * @returns a function that stops the watchdog; call it once no containers remain
  */
 export function guardContainers(socket: string, mark: string): () => void {
   const filters = JSON.stringify({ label: [`${LABEL.process}=${mark}`] })
   const child = spawn('/bin/sh', ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', REMOVE, socket, filters], {
     stdio: ['pipe', 'ignore', 'ignore'],
-    // what ends a group of processes, such as Ctrl-C, must not end it with the node
+    // must survive signals to the node's process group, such as Ctrl-C
     detached: true
   })
-  // without it the next start of a node removes them
+  // without the watchdog, the next node start cleans up
   child.on('error', () => undefined)
   child.unref()
   ;(child.stdin as Socket | null)?.unref()

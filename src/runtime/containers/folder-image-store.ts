@@ -17,7 +17,7 @@ import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-st
 
 const HASH = /^[0-9a-f]{64}$/
 
-/** What is kept of an image beside its files. */
+/** Image metadata stored next to its files. */
 interface Kept extends ReadyImage {
   /** the coordinator that sent it */
   readonly from: string
@@ -26,7 +26,7 @@ interface Kept extends ReadyImage {
   readonly madeAtMs: number
 }
 
-/** What is in memory of each image. */
+/** In-memory index entry. */
 interface Listed extends KeptImage {
   readonly from: string
   readonly layers: ReadonlySet<string>
@@ -35,19 +35,19 @@ interface Listed extends KeptImage {
 const RECORD = 'image.json'
 
 /**
- * Images in folders. Each layer is unpacked once, and all images that have it share its files by hard links. That takes
- * no mount, so it works for every user.
+ * Stores images as directories. Each layer is unpacked once and shared through hard links, which needs no mounts and
+ * therefore no privileges.
  */
 export class FolderImageStore implements ImageStore {
   readonly #layers: string
   readonly #images: string
-  /** by key; their records can have megabytes each, too much to read them all for each image that is asked for */
+  /** index by key; records can be megabytes each, too large to reread on every request */
   readonly #listed = new Map<string, Listed>()
-  /** layers of each image that is being made */
+  /** layers of each image being built */
   readonly #making = new Set<readonly string[]>()
-  /** ends of the layers that are being unpacked, by folder */
+  /** pending layer extractions, by directory */
   readonly #unpacking = new Map<string, Promise<unknown>>()
-  /** by the sender of images, see `#inTurn` */
+  /** per sender; see `#inTurn` */
   readonly #turns = new Limiter(1)
 
   private constructor(dir: string) {
@@ -55,7 +55,7 @@ export class FolderImageStore implements ImageStore {
     this.#images = join(dir, 'images')
   }
 
-  /** Removes what a killed node left half done. */
+  /** Removes partial images and layers left by a crash. */
   static async open(dir: string): Promise<FolderImageStore> {
     const store = new FolderImageStore(dir)
     await passableFolder(dir)
@@ -84,7 +84,7 @@ export class FolderImageStore implements ImageStore {
       this.#making.delete(layers)
     } catch (error) {
       this.#making.delete(layers)
-      // images that are never whole would fill the disk with the layers that came
+      // otherwise the layers of incomplete images would fill the disk
       await this.#removeUnused(layers)
       throw error
     }
@@ -100,7 +100,7 @@ export class FolderImageStore implements ImageStore {
         throw new NightshiftError('NS_E_IMAGE', 'the image has fewer layers than its config names')
       const dir = join(this.#layers, id)
       if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, content, signal)
-      // it may be here for others: who can send it has it, and who only knows its hash has no right to it
+      // proof of possession: knowing a hash must not grant access to a layer cached for someone else
       else if (!given.some(kept => kept.layers.has(id))) for await (const _ of layer(part, i)) signal.throwIfAborted()
       checkNames(names)
     }
@@ -108,9 +108,9 @@ export class FolderImageStore implements ImageStore {
   }
 
   /**
-   * The names of an image can take half a gigabyte of memory, and a coordinator can send any number of images at once:
-   * so they are unpacked and built one after the other. Nothing in a turn waits for a peer. One that is recalled
-   * leaves the line at once, or any number would wait there with their configs in memory.
+   * Serializes unpacking and building per sender: an image's paths can take 0.5 GB of memory, and a coordinator can
+   * send any number of images. Never wait for a peer under this lock. Cancelled loads leave the queue immediately so
+   * that their configs do not accumulate.
    */
   async #inTurn<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     const endTurn = await this.#turns.acquire({ scope: from, signal })
@@ -129,7 +129,7 @@ export class FolderImageStore implements ImageStore {
     signal: AbortSignal
   ): Promise<void> {
     const { env, volumes } = settingsOf(config)
-    // its record has these
+    // count the metadata record too
     let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
     const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
     try {
@@ -138,16 +138,16 @@ export class FolderImageStore implements ImageStore {
       bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, chargeInode, signal)
       for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
         const file = join(building, 'root', path)
-        // the image's own one may be a link, and its content is shared with other images
+        // the existing file may be a symlink, or hard-linked into other images
         await removeTree(file)
         await writeFile(file, text, { flag: 'wx' })
-        // the umask of a node would close it to the container's user
+        // the node's umask could make it unreadable for the container user
         await chmod(file, 0o644)
       }
       const kept: Kept = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
       await writeFile(join(building, RECORD), JSON.stringify(kept))
       const place = join(this.#images, image.config.sha256)
-      // another coordinator may have given it meanwhile
+      // another coordinator may have supplied it concurrently
       if (existsSync(place)) await removeTree(building)
       else {
         renameSync(building, place)
@@ -159,7 +159,7 @@ export class FolderImageStore implements ImageStore {
     }
   }
 
-  /** @returns what the files of the image take on the disk, bytes */
+  /** @returns the image's disk usage in bytes */
   async #writeRoot(
     root: string,
     layers: readonly string[],
@@ -178,12 +178,12 @@ export class FolderImageStore implements ImageStore {
         bytes += unpacked.bytes
       }
       for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.place(path)
-      // images can share all their layers, and have these again each
+      // the tree costs space per image even when all layers are shared
       return bytes + (await tree.build(root, until))
     })
   }
 
-  /** A root with nothing but the folders that every container needs. */
+  /** A root file system containing only the mount points. */
   async emptyRoot(): Promise<string> {
     const path = join(this.#images, 'empty')
     await removeTree(path)
@@ -201,10 +201,10 @@ export class FolderImageStore implements ImageStore {
     this.#listed.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
   }
 
-  /** A layer goes with the last image that has it. */
+  /** Also removes layers that no other image references. */
   async remove(key: string): Promise<boolean> {
     const [place, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
-    // at once: a container that starts meanwhile would run with half of its files
+    // rename atomically, so that no container starts from a half-deleted image
     if (existsSync(place)) renameSync(place, gone)
     const layers = this.#listed.get(key)?.layers ?? []
     this.#listed.delete(key)
@@ -222,8 +222,8 @@ export class FolderImageStore implements ImageStore {
   }
 
   /**
-   * A layer is unpacked only after all of it has been checked, and once for all images that come with it.
-   * @returns how many names were unpacked
+   * Unpacks a layer only after verifying all of it, and only once across images.
+   * @returns the number of entries unpacked
    */
   async #unpack(
     data: AsyncIterable<Uint8Array>,

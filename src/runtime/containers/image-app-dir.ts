@@ -14,7 +14,7 @@ import { statusOf } from './engine.ts'
 
 const FILE: ImageEntry = { kind: 'file' }
 
-/** Of an unpacked image. Directories are read on demand, and symlinks are never followed. */
+/** Lists /app in an unpacked image. Reads directories on demand and never follows symlinks. */
 export async function unpackedAppDir(root: string): Promise<ImageEntry> {
   return await entryAt(join(root, APP_DIR))
 }
@@ -53,7 +53,7 @@ export class EngineAppDirs {
       return await load.wait(signal)
     } catch (error) {
       if (!signal.aborted) this.#loads.delete(id)
-      // its container must be gone when the last task has ended
+      // the probe container must be removed before the last task finishes
       if (load.abandoned) await load.ended
       throw error
     }

@@ -1,7 +1,7 @@
 import { LIMITS } from '../../model/limits.ts'
 import type { Variables } from '../../model/task.ts'
 
-/** Where something is mounted in every container, so that an image must have real folders there. */
+/** Mount points of every container. They must be real directories in the image. */
 export const MOUNT_POINTS = [
   'app',
   'cache/shared',
@@ -19,15 +19,15 @@ export const MOUNT_POINTS = [
 ]
 
 /**
- * An image has none of its own. Engines read them with their own rights, and outside of all limits: an image could have
- * them wait for ever there, or fill their memory.
+ * Replace the image's versions. Engines read them with their own privileges and no limits, so a malicious image could
+ * hang the engine or exhaust its memory.
  */
 export const USER_FILES = {
   'etc/passwd': 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/tmp:/bin/sh\n',
   'etc/group': 'root:x:0:\nnogroup:x:65534:\n'
 }
 
-/** Files that say how to find other machines. An image has none of its own, whatever engine starts it. */
+/** Name resolution files. They replace the image's versions under every engine. */
 export const NETWORK_FILES = {
   'etc/hostname': 'nightshift\n',
   'etc/hosts': '127.0.0.1 localhost nightshift\n::1 localhost\n',
@@ -36,7 +36,7 @@ export const NETWORK_FILES = {
 
 const VOLUME_CHARS = 255
 
-/** Variables and volumes that an image's config names. Whatever is no such thing is left out. */
+/** Extracts variables and volumes from an image config, dropping invalid entries. */
 export function settingsOf(config: Uint8Array): { env: Variables; volumes: readonly string[] } {
   const { config: settings } = JSON.parse(Buffer.from(config).toString('utf8')) as {
     config?: { Env?: unknown; Volumes?: unknown } | null
@@ -56,15 +56,15 @@ export function settingsOf(config: Uint8Array): { env: Variables; volumes: reado
 
 const PATH_FOLDERS = 32
 
-/** An engine may look for the program before anything can end its container, and links can make each look long. */
+/** Truncates PATH: the engine searches it before the container is killable, and symlinks can slow each lookup. */
 export function withShortPath(env: Variables): Variables {
   const path = env['PATH']
   return path === undefined ? env : { ...env, PATH: path.split(':', PATH_FOLDERS).join(':') }
 }
 
 /**
- * None is where something else is mounted. Links of the kernel lead out of the container there, and among the results
- * an engine would make folders that only root can remove.
+ * Rejects volumes under other mounts: magic links there lead out of the container, and among the results the engine
+ * would create root-owned directories.
  */
 function isVolume(path: string): boolean {
   const names = path.split('/').filter(Boolean)
@@ -72,7 +72,7 @@ function isVolume(path: string): boolean {
     /^\/[^\0]+$/s.test(path) &&
     names.length > 0 &&
     path.length <= VOLUME_CHARS &&
-    // in a layer, a name with this start removes a file
+    // `.wh.` marks a whiteout
     !names.some(name => name === '.' || name === '..' || name.startsWith('.wh.')) &&
     !MOUNT_POINTS.some(point => `${names.join('/')}/`.startsWith(`${point}/`))
   )

@@ -1,7 +1,7 @@
 import type { KeepName } from '../images/name-memory.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
-/** What something takes of a disk, which has room for only so many files and folders. */
+/** Disk usage in bytes and inodes. */
 export interface ImageRoom {
   readonly bytes: number
   readonly files: number
@@ -9,19 +9,18 @@ export interface ImageRoom {
 
 /** An image that containers can start from. */
 export interface ReadyImage {
-  /** the engine's name for exactly this image, or its root folder */
+  /** the engine's image id, or the root directory */
   readonly id: string
-  /** folders that the image declares as volumes */
+  /** directories that the image declares as volumes */
   readonly volumes: readonly string[]
-  /** names of its labels, which an engine gives to its containers */
+  /** label names, which containers inherit */
   readonly labels?: readonly string[]
-  /** what an engine copies of it to make a container */
+  /** space the engine needs to copy it when creating a container */
   readonly copy?: ImageRoom | undefined
-  /** its own variables */
   readonly env?: Readonly<Record<string, string>>
 }
 
-/** One of the images that came with tasks. */
+/** A cached task image. */
 export interface KeptImage {
   /** hash of its config */
   readonly key: string
@@ -29,32 +28,32 @@ export interface KeptImage {
   readonly madeAtMs: number
 }
 
-/** The pieces of an image, fetched when they are read, and checked by then. */
+/** An image's parts, fetched and verified as they are read. */
 export interface ImageContent {
-  /** the host that it comes from: a machine makes one image of each at a time */
+  /** source host; images from one host are built one at a time */
   readonly from: string
-  /** the coordinator there that gives it */
+  /** the sending coordinator */
   readonly sender: string
-  /** whether it comes with a job of this machine's owner */
+  /** whether it belongs to a job of this machine's owner */
   readonly isTrusted: boolean
   readonly config: Uint8Array
   readonly diffIds: readonly string[]
   readonly layer: (part: ImagePart, index: number) => AsyncIterable<Uint8Array>
-  /** what the layers that were read take when they are unpacked, bytes */
+  /** unpacked size of the layers read so far */
   readonly unpackedBytes: () => number
   /** counts one file or directory towards the size limit; throws NS_E_TOO_LARGE past it */
   readonly chargeInode: () => void
-  /** for names that stay in memory while it comes */
+  /** accounts for paths held in memory during the load */
   readonly keep: KeepName
 }
 
-/** Where images are kept: a container engine, or folders. */
+/** Image storage, backed by a container engine or by directories. */
 export interface ImageStore {
-  /** whether each layer that it keeps has a copy of all below it */
+  /** whether each stored layer includes a copy of all lower layers */
   readonly copiesLayers?: boolean
   find: (key: string) => Promise<ReadyImage | undefined>
   load: (image: Image, content: ImageContent, signal: AbortSignal) => Promise<void>
   list: () => Promise<readonly KeptImage[]>
-  /** It cannot be found any more from the moment of the call; false while a container uses it. */
+  /** Hides the image from `find` immediately. Returns false if a container is using it. */
   remove: (key: string) => Promise<boolean>
 }

@@ -6,18 +6,18 @@ import { ContainerExecutor } from './container-executor.ts'
 import { SCRATCH_FOLDER } from './folders.ts'
 import type { GpuPool } from '../gpus/pool.ts'
 
-/** The settings of a machine's owner for containers. */
+/** The machine owner's container settings. */
 export interface ContainerOptions {
   /** false: no containers, even when an engine runs */
   readonly enabled: boolean
-  /** the owner takes containers of strangers and members too; default false */
+  /** also accept containers from members and untrusted peers; default false */
   readonly ofOthers?: boolean
   /** the engine's socket; default: the first that exists */
   readonly socket?: string
   readonly rules: ImageRules
-  /** image lists that apply beside those in the owner's settings */
+  /** allowlist and denylist applied in addition to the owner's settings */
   readonly names?: OwnerRules['images']
-  /** tasks that ask for it may reach the internet, but not this machine's network */
+  /** let tasks request internet access, excluding the local network */
   readonly egress: boolean
   /** an OCI runtime that every container must use */
   readonly runtime?: string
@@ -26,8 +26,8 @@ export interface ContainerOptions {
 export const NO_CONTAINERS: ContainerOptions = { enabled: false, rules: DEFAULT_IMAGE_RULES, egress: false }
 
 /**
- * Fits the room for images into the disk space that the owner gives. Without a setting they may take half of it.
- * @throws NS_E_CONFIG when the setting for images is larger than the disk space
+ * Fits the image quota into the owner's disk limit; by default images get at most half.
+ * @throws NS_E_CONFIG if an explicit image quota exceeds the disk limit
  */
 export function withinDisk(options: ContainerOptions, owner: OwnerRules | undefined): ContainerOptions {
   if (owner === undefined) return options
@@ -50,15 +50,15 @@ interface ContainerHost {
   readonly node: string
   readonly slots: number
   readonly cores: number
-  /** cores of one container; default: its share */
+  /** default: an equal share */
   readonly coresPerSlot?: number
   readonly gpus?: GpuPool
   readonly gpusNeedEngine?: boolean
   /** scheduling priority of containers, 0 to 19 */
   readonly niceness?: () => number
-  /** names of images that the owner's settings allow and deny; default: all are allowed */
+  /** the owner's image allowlist and denylist; default: allow all */
   readonly imageNames?: () => OwnerRules['images'] | undefined
-  /** the public addresses at which peers say that they see this machine; default: none */
+  /** this machine's public addresses as observed by peers; default: none */
   readonly seenAt?: () => readonly string[]
   readonly log: Logger
 }
@@ -78,7 +78,7 @@ export function createContainerExecutor(
   })
 }
 
-/** Where both have an allow list, a worker has checked each before the task gets here. */
+/** If both have an allowlist, the worker has already checked the task against each. */
 function mergeLists(a?: OwnerRules['images'], b?: OwnerRules['images']): OwnerRules['images'] | undefined {
   return a && b ? { allow: a.allow.length > 0 ? a.allow : b.allow, deny: [...a.deny, ...b.deny] } : (a ?? b)
 }

@@ -12,24 +12,24 @@ import { type ContainerEngine, statusOf } from './engine.ts'
 
 const REPOSITORY = 'localhost/nightshift/self-test'
 
-/** What a self-test asks of its container: nothing. */
+/** The self-test needs no network or GPUs. */
 export const SELF_TEST_CONTAINER: ContainerTask = {
   image: { reference: 'nightshift/self-test', config: { sha256: '', size: 0 }, layers: [], architecture: '' },
   network: 'none',
   gpus: []
 }
 
-/** What is wrong with this machine when the self-test's program ends with `exitCode`. */
+/** Diagnoses the self-test program's exit code. */
 export function selfTestHint(exitCode: number | undefined): string {
   switch (exitCode) {
     case 11:
       return (
-        ": the task's folder is not visible in the container; " +
-        'the engine must run on this machine and see the data folder'
+        ": the task's directory is not visible in the container; " +
+        'the engine must run on this machine and see the data directory'
       )
     case 12:
       return (
-        ": the results folder cannot be written by the container's user; " +
+        ": the results directory cannot be written by the container's user; " +
         'engines that remap users (userns-remap) are not supported'
       )
     default:
@@ -37,7 +37,7 @@ export function selfTestHint(exitCode: number | undefined): string {
   }
 }
 
-/** Gives the engine an empty image for one self-test. The caller must remove it. */
+/** Imports an empty image for one self-test. The caller must remove it. */
 export async function importEmptyImage(
   engine: ContainerEngine,
   mark: string
@@ -71,7 +71,6 @@ export async function removeLeftSelfTests(engine: ContainerEngine): Promise<void
   }
 }
 
-/** The root file system of an empty image. */
 function emptyRootFs(): Pack {
   const tar = pack()
   tar.entry({ name: 'etc/', type: 'directory', mode: 0o755, mtime: new Date(0) })

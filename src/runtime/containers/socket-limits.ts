@@ -2,17 +2,16 @@ import { chmod, mkdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { EngineInfo } from './engine.ts'
 
-/** Where an engine that manages control groups itself puts that of a container, but for its id. */
+/** Prefix of a container's cgroup under the cgroupfs driver. */
 const GROUPS = { docker: 'docker/', podman: 'libpod_parent/libpod-' } as const
 
 /**
- * Holds what waits in the sockets of containers to their memory. The first version of control groups counts it apart,
- * and only in a group that had a limit for it when the socket was made. No engine sets one. So the group of a container
- * is made here first, which only root may do, and the engine then uses it.
+ * Limits containers' socket buffer memory. cgroup v1 accounts for it separately, and only if a limit was set before
+ * the socket was created. No engine sets one, so we pre-create the container's cgroup, which requires root.
  */
 export class SocketLimits {
   readonly #prefix: string
-  /** undefined until the first container has started, which is that of the self-test */
+  /** undefined until the self-test container has started */
   #canBeSet: boolean | undefined
   readonly #isNeeded: boolean
 
@@ -25,13 +24,13 @@ export class SocketLimits {
     return !this.#isNeeded || this.#canBeSet === true
   }
 
-  /** Has `start` start a container with this limit, where it can have one. */
+  /** Calls `start` with the limit in place, if supported. */
   async around<T>(id: string, bytes: number, start: () => Promise<T>): Promise<T> {
     if (!this.#isNeeded || this.#canBeSet === false) return await start()
     const group = this.#prefix + id
     try {
       await limitSockets(group, bytes).catch((error: unknown) => {
-        // the containers of strangers were taken because it could be set
+        // untrusted containers were accepted on the strength of this limit
         if (this.#canBeSet === true) throw error
         this.#canBeSet = false
       })
@@ -39,7 +38,7 @@ export class SocketLimits {
       this.#canBeSet ??= await isTaken(group, bytes)
       return started
     } finally {
-      // the kernel refuses this while a container is in it, and then the engine removes it
+      // fails while the container is in the cgroup; the engine then removes it later
       await rmdir(group).catch(() => undefined)
     }
   }
@@ -52,7 +51,7 @@ async function limitSockets(group: string, bytes: number): Promise<void> {
   await writeFile(join(group, 'memory.kmem.tcp.limit_in_bytes'), String(bytes), { flag: 'r+' })
 }
 
-/** Whether the engine has set its own limit there, or removed the group with a short container. */
+/** Whether the engine adopted the cgroup: it set its limit there, or removed it after a short-lived container. */
 async function isTaken(group: string, bytes: number): Promise<boolean> {
   const limit = await readFile(join(group, 'memory.limit_in_bytes'), 'utf8').catch(() => String(bytes))
   return Number(limit) === bytes

@@ -18,16 +18,16 @@ import { diskFull, type Failure, TaskFailure } from '../failures.ts'
 import { engineIsGone } from './engine.ts'
 import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 
-/** Disk space of a file or directory beside its content. */
+/** Disk overhead per file or directory. */
 const INODE_BYTES = 4096
 const MOST_CONFIRMED = 1000
-/** Images that are kept, however small: the settings of each are in memory, and all are looked at when one comes. */
+/** Applies regardless of size: each image's settings stay in memory, and every load scans all images. */
 const MOST_KEPT = 256
 
-/** Images that take too much room stay for this long after a task, as the next of its job may come, milliseconds. */
+/** Over-quota images stay this long after their last task, in case the job sends another. */
 const UNUSED_MS = 60_000
 
-/** Time between two looks at the disk while an image is unpacked, milliseconds. */
+/** Interval between free space checks while unpacking. */
 const DISK_MS = 50
 
 type PartSource = NonNullable<TaskIo['imagePart']>
@@ -36,17 +36,14 @@ type Origin = Pick<ImageContent, 'from' | 'sender' | 'isTrusted'>
 interface ImageOptions {
   readonly store: ImageStore
   readonly rules: ImageRules
-  /** names that the owner allows and denies; default: all are allowed */
+  /** the owner's allowlist and denylist; default: allow all */
   readonly names: (() => OwnerRules['images'] | undefined) | undefined
-  /** on the disk that takes them */
+  /** any directory on the disk that stores the images */
   readonly dir: string
   readonly log: (message: string) => void
 }
 
-/**
- * The images that came with tasks. Each is fetched once and checked. The least recently used ones go when they take too
- * much room.
- */
+/** LRU cache of task images. Each image is fetched once and verified. */
 export class TaskImages {
   readonly #store: ImageStore
   readonly #rules: ImageRules
@@ -56,16 +53,16 @@ export class TaskImages {
   readonly #loading = new Map<string, SharedLoad<ReadyImage>>()
   readonly #ready = new Map<string, ReadyImage>()
   readonly #users = new Map<string, number>()
-  /** names with the ids that their registries have confirmed */
+  /** name and id pairs confirmed by their registry */
   readonly #confirmed = new BoundedMap<string, true>(MOST_CONFIRMED)
   readonly #given = new GivenContent()
-  /** when a task last had an image since the start, milliseconds */
+  /** time of each image's last use by this process, in ms */
   readonly #lastUsed = new Map<string, number>()
-  /** by sender, see `#inTurn` */
+  /** per sender; see `#inTurn` */
   readonly #turns = new Limiter(1)
   readonly #rates = new DocumentRates()
   #bytes = 0
-  /** whether more had to stay than is allowed */
+  /** whether the last eviction left the cache over quota */
   #isOver = false
   #timer: NodeJS.Timeout | undefined
 
@@ -80,7 +77,7 @@ export class TaskImages {
   static async open(options: ImageOptions): Promise<TaskImages> {
     const images = new TaskImages(options)
     await images.#evict()
-    // the next image would make room, but a worker whose disk space is used up takes no task that brings one
+    // loads trigger eviction, but a worker at its disk limit accepts no task that would load an image
     images.#timer = setInterval(() => {
       if (images.#isOver)
         images.#evict(Date.now() - UNUSED_MS).catch((error: unknown) => images.#log(errorMessage(error)))
@@ -92,15 +89,15 @@ export class TaskImages {
     clearInterval(this.#timer)
   }
 
-  /** Room that these images took when they were last counted. */
+  /** Disk usage as of the last eviction pass. */
   get bytes(): number {
     return this.#bytes
   }
 
   /**
-   * Returns the image, and fetches it when it is missing. It stays until the caller calls `release`.
-   * @param from whom the work for it is charged to
-   * @param sender whose transfers and images the task shares: many coordinators can be at one host
+   * Returns the image, fetching it if needed, and pins it until `release`.
+   * @param from the host charged for the work
+   * @param sender the coordinator whose transfers and images the task shares; a host may have several
    * @throws TaskFailure with IMAGE_REFUSED or IMAGE_UNAVAILABLE
    */
   async acquire(
@@ -117,7 +114,7 @@ export class TaskImages {
     this.#users.set(key, (this.#users.get(key) ?? 0) + 1)
     try {
       const here = this.#ready.get(key) ?? (await this.#store.find(key))
-      // it may be here for others: who can send its config has it, and who only knows its hash has no right to it
+      // proof of possession: knowing a hash must not grant access to an image cached for someone else
       if (here !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
         wholePart(image.config, await readAll(await source(image.config, signal)))
       const found = here ?? (await this.#shared(image, source, signal, { from, sender, isTrusted }))
@@ -140,7 +137,7 @@ export class TaskImages {
     }
   }
 
-  /** With a list of allowed images a name counts only when its registry says that it belongs to this image. */
+  /** An allowlisted name is accepted only if its registry confirms that it refers to this image. */
   async #nameRefusal(image: Image, signal: AbortSignal): Promise<Failure | undefined> {
     const key = image.config.sha256
     const { registries } = this.#rules
@@ -183,22 +180,22 @@ export class TaskImages {
     else this.#users.delete(key)
   }
 
-  /** For an image that somebody removed from the engine. */
+  /** Invalidates an image that was removed from the engine externally. */
   forget(image: Image): void {
     this.#ready.delete(image.config.sha256)
   }
 
   /**
-   * All tasks of a coordinator that wait for an image share one transfer. It is cancelled when no task waits any more.
-   * They do not wait for another coordinator, which may never send it, or not say truly what its layers are. Nor for
-   * the same config with other layers, which the registry of a member can name.
+   * Shares one transfer among a coordinator's tasks and cancels it when none is waiting. Transfers are not shared
+   * across coordinators, which could stall or misreport layers, nor across layer lists, which a member's registry can
+   * vary for the same config.
    */
   async #shared(image: Image, source: PartSource | undefined, signal: AbortSignal, by: Origin): Promise<ReadyImage> {
     const key = `${by.sender} ${[image.config, ...image.layers].map(({ sha256 }) => sha256).join()}`
     const known = this.#loading.get(key)
     if (known?.abandoned === false) return await known.wait(signal)
     const load = new SharedLoad(async until => {
-      // what was cancelled may still write to the same place
+      // a cancelled load may still be writing to the same path
       await known?.ended
       return await withNameMemory(until, async (keep, stop) => await this.#load(image, source, stop, by, keep), by.from)
     })
@@ -231,7 +228,7 @@ export class TaskImages {
       )
     const allowance = { bytes: this.#rules.maxBytes, signal }
     const progress = new Progress(imageBytes(image), percent =>
-      this.#log(`${percent} % of the image ${image.reference} are here`)
+      this.#log(`${percent} % of the image ${image.reference} fetched`)
     )
     const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
     const charge = (bytes: number): void => {
@@ -247,7 +244,7 @@ export class TaskImages {
       const data = inTurn(progress.count(await fetch(part, signal)))
       yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance)
       if (!copiesLayers) return
-      // the next layer begins with all that came so far, however small it is
+      // the next layer, however small, starts as a copy of all previous ones
       const copy = unpackedBytes() - copied
       copied += copy
       charge(copy)
@@ -255,7 +252,7 @@ export class TaskImages {
     const content = { from, sender, isTrusted, chargeInode, config: bytes, diffIds, layer, unpackedBytes, keep }
     await this.#whileRoom(signal, async signal => await this.#store.load(image, content, signal))
     const found = await this.#store.find(image.config.sha256)
-    if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it was loaded, and is not there')
+    if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it is missing after loading')
     this.#log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
     this.#lastUsed.set(image.config.sha256, Date.now())
     await this.#evict()
@@ -263,13 +260,13 @@ export class TaskImages {
   }
 
   /**
-   * Gives out one layer of a sender at a time: the check of each takes memory and a core, and it can send many at once.
-   * What a coordinator sends is here by then, so nothing in a turn waits for a peer.
+   * Streams one layer per sender at a time, because verifying each takes memory and a core. A coordinator's data is
+   * already local by now, so the lock is never held while waiting for a peer.
    */
   async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     const endTurn = await this.#turns.acquire({ scope: from, signal })
     try {
-      // also without a turn: content is let go only once its reading has begun
+      // iterate even if aborted: content is released only after reading has started
       for await (const bytes of data) {
         signal.throwIfAborted()
         yield bytes
@@ -279,7 +276,7 @@ export class TaskImages {
     }
   }
 
-  /** Ends `load` before an image, which may be small until it is unpacked, takes the last space of the disk. */
+  /** Aborts `load` when the disk runs low, which guards against decompression bombs. */
   async #whileRoom(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const full = new AbortController()
     const timer = setInterval(() => {
@@ -300,7 +297,7 @@ export class TaskImages {
     }
   }
 
-  /** Fetches pieces from the image's registry when this machine may, otherwise from the task's coordinator. */
+  /** Fetches parts from the image's registry if allowed, otherwise from the task's coordinator. */
   #fetcher(image: Image, source: PartSource | undefined): PartSource {
     const reference = parseReference(image.reference)
     const registry =
@@ -334,7 +331,7 @@ export class TaskImages {
     for (const { key, bytes, used } of all.sort((a, b) => a.used - b.used)) {
       if (total <= this.#rules.quotaBytes && count <= MOST_KEPT) break
       if (this.#users.has(key) || used > usedBeforeMs) continue
-      // a task that comes now must not get what is being removed
+      // a new task must not get an image that is being removed
       this.#ready.delete(key)
       if (!(await this.#store.remove(key))) continue
       this.#log(
@@ -350,7 +347,7 @@ export class TaskImages {
   }
 }
 
-/** What the registry is asked for: it would go by a digest alone, also where the owner allows only the tag. */
+/** The reference to confirm. Registries ignore the tag when given a digest, which would bypass a tag allowlist. */
 function asAllowed({ tag, digest, ...name }: ImageReference, names: OwnerRules['images'], id: string): ImageReference {
   if (digest === undefined) return { ...name, tag: tag ?? 'latest' }
   const isPinned = names.allow.some(pattern => pattern.endsWith(`@${digest}`))

@@ -17,22 +17,22 @@ import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
 
-/** What all tasks of one machine share. */
+/** State shared by all tasks on a machine. */
 export interface TaskHost {
   readonly workspace: Workspace
   readonly scratchDir: string
-  /** for containers that run; others are created and wait */
+  /** limits running containers; the rest are created and wait */
   readonly slots: Limiter
   readonly gpus: GpuPool
   readonly coresPerSlot: number
   readonly cores: number
   readonly labels: Readonly<Record<string, string>>
-  /** the runtime that the machine's owner demands, whatever the task asks for */
+  /** the owner's required runtime, which overrides the task's */
   readonly runtime: string | undefined
   readonly init: boolean
   /** see `runContainer` */
   readonly beforeStart?: (container: Docker.Container) => Promise<void>
-  /** sums over all containers */
+  /** totals across containers */
   readonly used: { cpuMs: number }
   /** scheduling priority, 0 to 19 */
   readonly niceness: number
@@ -42,9 +42,8 @@ export interface TaskHost {
 }
 
 /**
- * Runs a task in a container of its own. Nothing of it is left on the machine when this resolves, unless the engine
- * went away: then the container may live on and write, so no other task gets its folders, and the next self-test
- * removes them.
+ * Runs a task in its own container and cleans up. If the engine fails, the container may survive and keep writing, so
+ * its directories are not reused; the next self-test removes them.
  */
 export async function runInContainer(
   host: TaskHost,
@@ -69,7 +68,7 @@ export async function runInContainer(
   }
 }
 
-/** Somebody removed the image from the engine. The task has not run. */
+/** The image was removed from the engine externally. The task has not run. */
 export class ImageGone extends Error {}
 
 function isFenced({ network, isOwn }: ContainerTask): boolean {
@@ -89,7 +88,7 @@ interface RunInput {
 class ContainerRun {
   readonly #input: RunInput
   #logs: LogCapture
-  /** whether a container may still run, because the engine did not say that it is gone */
+  /** set if the engine did not confirm a container's removal */
   mayLiveOn = false
 
   constructor(input: RunInput) {
@@ -103,7 +102,7 @@ class ContainerRun {
       return failureOf(error, this.#input.io.signal)
     })
     if ('exitCode' in ended && 'usage' in ended) {
-      // it could swap a folder of its results for a link while they are read
+      // TOCTOU: a live container could swap a result directory for a symlink during collection
       if (this.mayLiveOn && ended.stopped === undefined)
         return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
       const { host, task, io, folders } = this.#input
@@ -118,7 +117,7 @@ class ContainerRun {
     return { ...withoutRun(ended), logs: this.#logs.kept }
   }
 
-  /** Creates the container ahead, and starts it when there is a slot. */
+  /** Creates the container in advance and starts it when a slot is free. */
   async #runToEnd(): Promise<ProgramEnd | Failure> {
     const { host, task, io, image, container, folders, devices } = this.#input
     const { slots, workspace } = host
@@ -159,13 +158,13 @@ class ContainerRun {
             madeCores
           })
           if (end.exitCode !== 0 || end.oomKilled) return end
-          // the answer takes a while, in which the next one can run
+          // inspecting is slow, so let the next container start
           releaseSlot()
           releaseSlot = undefined
           return { ...end, oomKilled: (await next.inspect()).State.OOMKilled }
         } catch (error) {
           if (!(error instanceof ProgramMissing)) {
-            // it may still have its memory, so no other gets its slot before it is gone
+            // it may still hold memory, so remove it before releasing the slot
             for (const { id } of created.splice(0)) await this.#remove(id)
             throw error
           }
@@ -244,7 +243,7 @@ class ContainerRun {
     }
   }
 
-  /** The most that it may use at the moment. */
+  /** The current CPU limit. */
   #cores(): number {
     const { host, container, io } = this.#input
     return Math.min(container.cores ?? host.coresPerSlot, host.cores, io.cores?.() ?? host.cores)

@@ -4,10 +4,10 @@ import type { EngineInfo } from './engine.ts'
 
 const ROOT = '/sys/fs/cgroup'
 const UID = process.getuid?.() ?? 0
-/** Where systemd keeps the groups of a rootless engine. */
+/** systemd's parent cgroup for a rootless engine. */
 const OF_USER = `user.slice/user-${UID}.slice/user@${UID}.service/user.slice`
 
-/** Where engines put a container's control group, in both versions of cgroups. */
+/** Candidate cgroup paths of a container, for v1 and v2. */
 const GROUPS: Readonly<Record<EngineInfo['name'], readonly ((id: string) => string)[]>> = {
   docker: [id => `docker/${id}`, id => `system.slice/docker-${id}.scope`, id => `${OF_USER}/docker-${id}.scope`],
   podman: [
@@ -18,8 +18,8 @@ const GROUPS: Readonly<Record<EngineInfo['name'], readonly ((id: string) => stri
 }
 
 /**
- * Reads processor time and peak memory from the kernel, which costs far less than a question to the engine. A control
- * group goes with its container, so what a task uses after the last reading is not counted.
+ * Reads CPU time and peak memory from cgroups, which is much cheaper than querying the engine. The cgroup vanishes
+ * with its container, so usage after the last sample is lost.
  */
 export class UsageReader {
   readonly #v2: boolean

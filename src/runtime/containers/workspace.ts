@@ -18,12 +18,12 @@ import { UsageReader } from './usage.ts'
 import { removeLeftSelfTests } from './self-test.ts'
 
 /**
- * Removes what an earlier process left in the folder of containers, except images and caches. Makes one for results.
- * @param group the only one that may pass it
+ * Clears the scratch directory, except for images and caches, and creates the results directory.
+ * @param group the only group allowed to traverse it
  */
 export async function openScratch(dir: string, owner: Owner, group?: number): Promise<ResultAreas> {
   await mkdir(dir, { recursive: true })
-  // it may be a link to an open disk, and the list of processes names the folders of tasks
+  // it may be a symlink to a world-readable disk, and the process list reveals task paths
   if (group !== undefined) await chown(dir, -1, group)
   await chmod(dir, group === undefined ? 0o700 : 0o710)
   for (const name of await readdir(dir))
@@ -34,14 +34,14 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
 }
 
 /**
- * The apps of containers. Those that no task uses take half the room of images at most: they count for the owner's disk
- * space, and a worker that has none left takes no task that would push them out.
+ * App cache for containers. Unused apps are capped at half the image quota: they count towards the disk limit, and a
+ * full worker accepts no task that would evict them.
  */
 export function containerApps(dir: string, { quotaBytes }: ImageRules): AppFolders {
   return new AppFolders(join(dir, 'apps'), quotaBytes / 2)
 }
 
-/** An engine, and what all tasks on it share. */
+/** An engine and the state shared by its tasks. */
 export interface Workspace {
   readonly engine: ContainerEngine
   readonly images: TaskImages
@@ -56,33 +56,33 @@ export interface Workspace {
   readonly user: string
   /** undefined when no task may reach the internet */
   readonly egress: Egress | undefined
-  /** a filter of system calls, or the file with it; undefined where the engine can have none */
+  /** seccomp profile or its path; undefined if the engine lacks seccomp */
   readonly systemCalls: string | undefined
-  /** the file that containers without a network have as `/etc/hosts` */
+  /** `/etc/hosts` for containers without a network */
   readonly hosts: string
-  /** ends what would remove its containers if this process were killed */
+  /** stops the cleanup watchdog */
   readonly unguard: () => void
 }
 
 interface WorkspaceOptions {
   readonly socket: string
   readonly node: string
-  /** of this process, see `LABEL` */
+  /** this process's mark; see `LABEL` */
   readonly mark: string
   readonly scratchDir: string
   readonly rules: ImageRules
   readonly imageNames: (() => OwnerRules['images'] | undefined) | undefined
   readonly egress: boolean
-  /** that of all containers, where the owner names one */
+  /** OCI runtime for all containers, if configured */
   readonly runtime: string | undefined
   /** see `RouterAddresses` */
   readonly seenAt: () => readonly string[]
-  /** told of the bytes to and from the internet */
+  /** reports internet traffic in both directions */
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
 
-/** Connects to an engine and removes what a killed node left there. Throws NS_E_PLATFORM. */
+/** Connects to an engine and cleans up after crashed nodes. Throws NS_E_PLATFORM. */
 export async function openWorkspace(options: WorkspaceOptions, signal: AbortSignal): Promise<Workspace> {
   const { scratchDir, log } = options
   const engine = await connectEngine(options.socket, signal)
@@ -100,10 +100,10 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   const areas = await openScratch(scratchDir, owner)
   const profile = engine.info.filters ? seccompProfile() : undefined
   const file = join(scratchDir, 'system-calls.json')
-  // Docker takes the filter itself
+  // Podman takes a path, Docker the profile itself
   const isInFile = profile !== undefined && engine.info.name === 'podman'
   if (isInFile) await writeFile(file, profile)
-  // Podman would give them a copy of this machine's
+  // Podman would otherwise expose a copy of the host's file
   const hosts = join(scratchDir, 'hosts')
   await writeFile(hosts, NETWORK_FILES['etc/hosts'])
   await chmod(hosts, 0o644)
@@ -126,7 +126,6 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   }
 }
 
-/** Releases the machine's resources. */
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
   workspace.images.close()
   workspace.unguard()

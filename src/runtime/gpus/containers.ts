@@ -8,7 +8,7 @@ import { driverMounts, gpuEnvironment, gpuNodes, gpuSelection } from './injectio
 
 /** Where an engine's default runtime is NVIDIA's, an image could take all GPUs with this variable. */
 const TOOLKIT_OFF = { NVIDIA_VISIBLE_DEVICES: 'void' }
-/** With these it could take other devices too, such as InfiniBand, which is a network. */
+/** With these an image could claim other devices, such as InfiniBand, which gives network access. */
 const ONLY_GPUS = {
   NVIDIA_MOFED: 'disabled',
   NVIDIA_GDS: 'disabled',
@@ -24,9 +24,9 @@ interface EngineEdits {
 }
 
 /**
- * What gives an engine's container these GPUs. Before 5.4 Podman's Docker API silently drops device requests, even for
- * CDI names, so except with NVIDIA's toolkit under Docker they are plain devices and mounts.
- * @param env of the container, including its image's
+ * Container settings that expose these GPUs. Podman's Docker API before 5.4 silently drops device requests, even for
+ * CDI names, so plain devices and mounts are used except with NVIDIA's toolkit under Docker.
+ * @param env the container's environment, including its image's
  */
 export function engineGpuEdits(gpus: readonly GpuAccess[], engine: EngineInfo, env: Variables): EngineEdits {
   if (gpus.length === 0) return { env: TOOLKIT_OFF, mounts: [], hostConfig: {} }

@@ -5,8 +5,8 @@ import { HOST_TAG } from '../../fs/work-folder.ts'
 import { isAlive, processMark } from '../processes.ts'
 
 /**
- * Claims that the nodes of one user on one machine can see, as empty files. A claim is a lock if no other node has the
- * same one after it was made. It ends with its process. Without a writable directory each node sees only itself.
+ * File-based GPU locks shared by one user's nodes on a machine. A claim becomes a lock if no other node holds it once
+ * it is written, and expires with its process. Without a writable directory, nodes do not coordinate.
  */
 export class GpuLocks {
   readonly #directory: string

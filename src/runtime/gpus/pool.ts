@@ -6,7 +6,7 @@ import { cacheFolder } from '../../util/paths.ts'
 import { cancelledFailure, TaskFailure, withoutRun } from '../failures.ts'
 import { GpuLocks } from './locks.ts'
 
-/** The longest time between two checks of other nodes' locks. */
+/** Maximum polling interval for other nodes' locks. */
 const POLL_MS = 100
 /** Claimed by a node that waits for another's GPU. */
 const WAITING = 'waiting'
@@ -53,7 +53,7 @@ export class GpuPool {
     return [...this.#waiters].some(({ env }) => env !== undefined)
   }
 
-  /** Follows a change of hardware. Leases stay valid. */
+  /** Updates the device list. Existing leases stay valid. */
   replace(gpus: readonly Gpu[]): void {
     this.#devices = gpus.flatMap(({ model, access }) => (access === undefined ? [] : { ...access, model }))
     if (this.#waiters.size > 0) this.#allocate()

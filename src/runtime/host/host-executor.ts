@@ -32,30 +32,30 @@ export interface HostExecutorOptions extends SandboxedOptions {
   readonly isolation: RunnerIsolation
   /** cores for all tasks; default: those of the machine */
   readonly cores?: number
-  /** where the folders of tasks are made: best on the disk that has their input; default: the cache */
+  /** parent of task directories, ideally on the same disk as the inputs; default: the cache */
   readonly scratchDir?: string
-  /** of the node, which no app may see */
+  /** the node's data directory, hidden from apps */
   readonly dataDir?: string
   readonly gpus?: GpuPool
 }
 
 /**
- * Runs `host` blocks: programs and interpreters of this machine, for apps of its owner. They see the system read-only
- * and a folder of their own, and none of the owner's files.
+ * Runs `host` blocks: the owner's apps, using locally installed programs. They see a read-only system and a private
+ * directory, but none of the owner's files.
  */
 export async function createHostExecutor(options: HostExecutorOptions): Promise<Executor> {
   const mark = processMark() ?? `${process.pid}-0`
   const root = options.scratchDir ?? join(cacheFolder(), 'host')
   const dir = join(root, `${mark}.${++opened}.${HOST_TAG}`)
   await mkdir(root, { recursive: true, mode: 0o700 })
-  // first, as it ends the apps of a killed node, whose folders are removed next
+  // kills a crashed node's apps, which must happen before their directories are removed
   const groups = await ControlGroups.open()
   for (const name of await readdir(root)) {
     const [owner = '', , machine] = name.split('.')
     if (machine !== HOST_TAG || isAlive(owner)) continue
-    // others choose how much is in it, and must not keep the node from starting
+    // apps control this content, so a failure must not block startup
     await removeTree(join(root, name)).catch((error: unknown) =>
-      options.log?.(`what an earlier start left in ${root} could not be removed: ${errorMessage(error)}`)
+      options.log?.(`stale files in ${root} could not be removed: ${errorMessage(error)}`)
     )
   }
   for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
@@ -63,7 +63,7 @@ export async function createHostExecutor(options: HostExecutorOptions): Promise<
   return new MachineExecutor(options, dir, groups)
 }
 
-/** executors of this process so far */
+/** Counter for unique directory names within this process. */
 let opened = 0
 
 /** Copies its input. */
@@ -163,9 +163,7 @@ class MachineExecutor implements Executor {
     }
   }
 
-  /**
-   * What the task names and this machine does not have. Asking takes a while, so it is done only where it names some.
-   */
+  /** Checks the task's required programs and modules. Discovery is slow, so it is skipped if there are none. */
   async #missing(host: HostTask): Promise<Failure | undefined> {
     if (host.programs.length + host.pythonModules.length === 0) return undefined
     const why = missingTools(host, await this.#programs.tools(), hostname())
@@ -241,7 +239,7 @@ interface HostRunInput {
   readonly args: readonly string[]
 }
 
-/** The outcome of a task whose entry script is no program, or names an interpreter that is not there. */
+/** The outcome if the entry point is not executable or its interpreter is missing. */
 function notStarted(
   { exitCode, usage }: ProgramEnd,
   { kept }: LogCapture,

@@ -21,8 +21,8 @@ import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment, gpuSelection } from '../gpus/injection.ts'
 
 /**
- * What programs read below /etc and /var, and nothing else of it: no passwords, no keys, no settings of services.
- * Names and addresses are our own.
+ * Allowlist of system configuration, excluding passwords, keys and service settings. User and host databases are
+ * synthesized.
  */
 const SYSTEM_SETTINGS = [
   '/etc/alternatives',
@@ -67,7 +67,7 @@ function versionedSettings(): readonly string[] {
     .map(name => `/etc/${name}`)
 }
 
-/** Only where a task may use the network. */
+/** Mounted only for tasks with network access. */
 const NETWORK_SETTINGS = ['/etc/resolv.conf', '/etc/gai.conf'] as const
 
 const NOBODY = '65534'
@@ -79,7 +79,7 @@ const OWN_SETTINGS: Readonly<Record<string, string>> = {
   'nsswitch.conf': 'passwd: files\ngroup: files\nhosts: files dns\n'
 }
 
-/** Writes the settings that all sandboxes see instead of the machine's own. */
+/** Writes the synthetic /etc files shared by all sandboxes. */
 export async function writeOwnSettings(dir: string): Promise<void> {
   await mkdir(dir, { recursive: true, mode: 0o755 })
   for (const [name, text] of Object.entries(OWN_SETTINGS)) await writeFile(join(dir, name), text)
@@ -89,22 +89,22 @@ export interface HostRun {
   readonly host: HostTask
   readonly gpus?: readonly GpuAccess[]
   readonly folders: Pick<TaskFolders, 'mounts' | 'env'>
-  /** the folder that becomes /tmp */
+  /** mounted at /tmp */
   readonly tmp: string
   /** see `writeOwnSettings` */
   readonly settings: string
-  /** folders with keys and data, which no task sees, not even below those of the system */
+  /** directories with keys and data; masked even inside system directories */
   readonly hidden: readonly string[]
-  /** the interpreter and what else the task names, first the one to start */
+  /** the program to start, followed by the task's other required programs */
   readonly programs: readonly FoundProgram[]
   readonly args: readonly string[]
-  /** of the task, MiB; half of it may be shared memory */
+  /** the task's limit; half may be shared memory */
   readonly memoryMiB: number
-  /** starts the program where there are no namespaces; see `diesWithParent` */
+  /** wrapper command when there are no namespaces; see `diesWithParent` */
   readonly prefix: readonly string[]
 }
 
-/** The command that runs a program of this machine in bubblewrap, or beside everything else where that is allowed. */
+/** Builds the command for a host program: in bubblewrap, or as a plain process if that is allowed. */
 export async function hostCommand(run: HostRun, isolation: RunnerIsolation): Promise<ProgramCommand> {
   return isolation === 'namespaces' ? await inNamespaces(run) : asProcess(run)
 }
@@ -116,13 +116,13 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const [program] = programs
   const env = { ...environment(programs), ...folders.env }
   const needs = programs.flatMap(program => program.needs)
-  // some keep the data of a service beside its program, such as in /opt
+  // a data directory may be next to the program, for example in /opt
   const places = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
   const hidden = [
     ...places.filter(place => isWithin(place, SYSTEM_FOLDERS)),
     ...needs.flatMap(need => namesBelow(need, places))
   ]
-  // outer folders first: what is mounted later covers what was there
+  // outermost first, because later mounts cover earlier ones
   const shownAndHidden = [...needs.map(path => ['--ro-bind', path, path]), ...hidden.map(path => ['--tmpfs', path])]
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
@@ -151,7 +151,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
         from,
         target
       ]),
-      // these folders are in memory, and files there belong to no process that could be held to a limit
+      // files in these tmpfs mounts would use memory that is charged to no process
       ...[...hidden, '/'].flatMap(path => ['--remount-ro', path]),
       ...['--args', '5'],
       ...['--chdir', APP_DIR, '--json-status-fd', '3', '--', program?.path ?? '', ...args]
@@ -163,13 +163,13 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   }
 }
 
-/** A folder is shown by its name, which may have a link: what the sandbox calls those of the real places in it. */
+/** Maps real paths to sandbox paths under a directory whose mount path may contain symlinks. */
 function namesBelow(folder: string, places: readonly string[]): readonly string[] {
   const real = realpathSync(folder)
   return places.filter(place => isWithin(place, [real])).map(place => folder + place.slice(real.length))
 }
 
-/** On many systems /bin and others are links into /usr. */
+/** On many systems /bin and others are symlinks into /usr. */
 function systemFolder(path: string): readonly string[] {
   if (!existsSync(path)) return []
   return lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path]
@@ -182,7 +182,7 @@ function environment(programs: readonly FoundProgram[]): Record<string, string> 
   return { ...Object.fromEntries(programs.flatMap(({ env }) => Object.entries(env))), PATH: path, TMPDIR: '/tmp' }
 }
 
-/** Without namespaces a task sees the folders where they are. */
+/** Without namespaces, sandbox paths are translated to host paths. */
 function asProcess({ folders, tmp, programs, args, prefix, gpus = [] }: HostRun): ProgramCommand {
   const [program] = programs
   const temporary = ['/tmp', USER_CACHE_DIR].map(target => ({ host: tmp, target, writable: true }))

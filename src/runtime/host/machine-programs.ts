@@ -8,7 +8,7 @@ import type { MachineTools } from '../../model/machine-tools.ts'
 
 const run = promisify(execFile)
 
-/** Folders of the system that programs are in. A sandbox shows all of them, and no user's own files are below them. */
+/** System program directories. All are mounted in sandboxes; they contain no user files. */
 export const SYSTEM_FOLDERS: readonly string[] = [
   '/usr',
   '/bin',
@@ -25,17 +25,17 @@ export const SYSTEM_FOLDERS: readonly string[] = [
   '/System'
 ]
 
-/** The home, and where programs keep data and keys in it. */
+/** The home directory and its subdirectories for data and keys. */
 const OF_USER = ['.', '.local', '.local/share', '.config', '.ssh']
 
-/** A program of this machine, and what a sandbox must show beside the system's folders for it to run. */
+/** A host program and the non-system paths that a sandbox must mount for it. */
 export interface FoundProgram {
   readonly path: string
   readonly needs: readonly string[]
   readonly env: Readonly<Record<string, string>>
 }
 
-/** What Python says of itself. */
+/** Output of the Python probe. */
 interface PythonFacts {
   readonly executable: string
   readonly prefixes: readonly string[]
@@ -55,13 +55,10 @@ for p in sys.path:
 print(json.dumps({"executable": sys.executable, "prefixes": [sys.prefix, sys.base_prefix, sys.exec_prefix],
   "path": [p for p in sys.path if p], "userBase": site.getuserbase(), "modules": sorted(names)}))`
 
-/** A program that does not answer within this time is left out, milliseconds. */
+/** An interpreter that does not respond in time is skipped. */
 const ANSWER_MS = 20_000
 
-/**
- * The programs that this node's user can call by name, and the modules of their Python. What is installed or removed is
- * noticed at the next question.
- */
+/** Discovers the programs on PATH and the installed Python modules. Each query picks up changes. */
 export class MachinePrograms {
   readonly #folders: readonly string[]
   /** all of PATH, in its order */
@@ -73,7 +70,7 @@ export class MachinePrograms {
 
   constructor(path = process.env['PATH'] ?? '', home = homedir()) {
     const folders = path.split(delimiter).filter(folder => folder.startsWith('/'))
-    // shims ask a version manager which program is meant, and that needs the whole home folder
+    // skip version manager shims, which need the whole home directory
     this.#folders = [...new Set(folders.filter(folder => basename(folder) !== 'shims'))]
     this.#path = folders
     this.#home = home
@@ -91,7 +88,7 @@ export class MachinePrograms {
     return await this.#reading
   }
 
-  /** The interpreter or program of this name; undefined when the machine has none. */
+  /** Resolves a program or interpreter by name; undefined if it is not installed. */
   async find(name: string): Promise<FoundProgram | undefined> {
     if (name === 'python3' || name === 'python') {
       const python = await (this.#python ??= this.#askPython())
@@ -99,7 +96,7 @@ export class MachinePrograms {
     }
     const path = await this.#locate(name)
     if (path !== undefined) return { path, needs: await this.#needsOf(path), env: {} }
-    // the Node that runs Nightshift serves as well as one of the system
+    // fall back to the Node that runs Nightshift
     return name === 'node'
       ? { path: process.execPath, needs: await this.#needsOf(process.execPath), env: {} }
       : undefined
@@ -120,12 +117,12 @@ export class MachinePrograms {
         const path = join(folder, name)
         if (!existsSync(path)) continue
         try {
-          // Python would load modules from the folder in which the command was called
+          // Python would import modules from the current directory
           const options = { cwd: '/', timeout: ANSWER_MS, maxBuffer: 16 * 1024 ** 2 }
           const { stdout } = await run(path, ['-c', PYTHON_FACTS], options)
           return JSON.parse(stdout) as PythonFacts
         } catch {
-          // a Python 2, or a shim without a version behind it; the next one may do
+          // Python 2, or a shim with no version installed; try the next
         }
       }
     }
@@ -158,9 +155,7 @@ export class MachinePrograms {
     return undefined
   }
 
-  /**
-   * Outside of the system's folders: the file, the installation around it, and the interpreter its first line names.
-   */
+  /** Non-system paths that a program needs: its file or installation prefix, and its shebang interpreter. */
   async #needsOf(path: string): Promise<readonly string[]> {
     const needs: string[] = []
     for (const file of new Set([path, await realpath(path)])) {
@@ -175,17 +170,17 @@ export class MachinePrograms {
     return outermost(needs)
   }
 
-  /** Never the home folder, what is above it, or the folders in which programs keep a user's data. */
+  /** False for /etc, the home directory, user data directories and their ancestors. */
   #mayShow(folder: string): boolean {
     const named = ['/etc', ...OF_USER.map(name => join(this.#home, name))]
-    // each may be a link, as to a larger disk
+    // each may be a symlink, for example to a larger disk
     const closed = [...named, ...named.filter(path => existsSync(path)).map(path => realpathSync(path))]
     const names = [folder, realpathSync(folder)]
     return !closed.some(path => isWithin(path, names))
   }
 }
 
-/** Whether `path` is one of the folders or below one. */
+/** Whether `path` equals or is inside one of the directories. */
 export function isWithin(path: string, folders: readonly string[]): boolean {
   return folders.some(folder => path === folder || path.startsWith(folder.endsWith('/') ? folder : `${folder}/`))
 }
@@ -205,7 +200,7 @@ async function firstLineProgram(file: string): Promise<string | undefined> {
   }
 }
 
-/** Changes whenever something is added to one of the folders or removed. */
+/** A fingerprint that changes when any of the directories gains or loses an entry. */
 async function changedAt(folders: readonly string[]): Promise<string> {
   const times = await Promise.all(
     folders.map(async folder => (await stat(folder).catch(() => undefined))?.mtimeMs ?? 0)
@@ -213,7 +208,7 @@ async function changedAt(folders: readonly string[]): Promise<string> {
   return times.join()
 }
 
-/** The command with which this machine's user installs packages; empty when none is known. */
+/** The package manager's install command; empty if unknown. */
 function installCommand(): string {
   return INSTALLERS.find(([path]) => existsSync(path))?.[1] ?? ''
 }

@@ -4,13 +4,13 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { type CgroupFolder, ownCgroups } from '../hardware/cgroup-limits.ts'
 import { isAlive, processMark, processorShares, signalProcess } from '../processes.ts'
 
-/** What the kernel holds one task to. */
+/** cgroup limits of one task. */
 export interface GroupLimits {
   readonly memoryBytes: number
   /** may be a fraction */
   readonly cores: number
   readonly processes: number
-  /** 0 to 19: the kernel weighs groups first, and their processes against each other only */
+  /** 0 to 19; sets the cgroup's CPU weight, since process niceness applies only within a cgroup */
   readonly niceness: number
 }
 
@@ -20,14 +20,14 @@ export interface GroupUsage {
   readonly peakBytes: number
 }
 
-/** A control group of the kernel: the processes of one task, with their limits. */
+/** The cgroup of one task. */
 export interface ControlGroup {
   /** a process that writes "0" to each of these files joins the group */
   readonly joins: readonly string[]
-  /** its folders, and where a sandbox shows them, so that programs read their limits */
+  /** bind mounts that let sandboxed programs read their limits */
   readonly shown: readonly (readonly [from: string, to: string])[]
   usage: () => Promise<GroupUsage>
-  /** whether the kernel ended a process because the group had no memory left */
+  /** whether a process was OOM-killed */
   ranOutOfMemory: () => Promise<boolean>
   freeze: (isFrozen: boolean) => Promise<void>
   /** may be a fraction */
@@ -37,12 +37,11 @@ export interface ControlGroup {
 }
 
 const PREFIX = 'nightshift-'
-/** A group of this program: the mark of its node, and a number. */
+/** Our cgroup names: the node's process mark and a counter. */
 const GROUP_NAME = new RegExp(`^${PREFIX}(\\d+-\\d+)-\\d+$`)
-/** groups of this process so far */
 let made = 0
 
-/** Makes control groups for tasks, in the version of cgroups that this machine has. */
+/** Creates task cgroups under cgroup v1 or v2. */
 export class ControlGroups {
   readonly #bases: readonly CgroupFolder[]
   readonly #mark: string
@@ -53,8 +52,8 @@ export class ControlGroups {
   }
 
   /**
-   * Undefined where this process may not make any, as most users may not. Groups that a killed node left are removed.
-   * @param mark of this process, part of the groups' names
+   * Undefined without permission to create cgroups, as for most users. Removes those left by crashed nodes.
+   * @param mark this process's mark, used in cgroup names
    */
   static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
     if (process.platform !== 'linux') return undefined
@@ -65,13 +64,13 @@ export class ControlGroups {
         await group.remove()
         return groups
       } catch {
-        // it is not ours to divide; the next one may be
+        // not delegated to us; try the next
       }
     }
     return undefined
   }
 
-  /** The places that have the needed controllers, best first. This user may not be allowed to write there. */
+  /** Parent cgroups with the required controllers, best first. They may not be writable. */
   static candidates(found: readonly CgroupFolder[], mark: string): readonly ControlGroups[] {
     return [basesV1(found), ...basesV2(found)]
       .filter(bases => bases.length > 0)
@@ -94,7 +93,7 @@ export class ControlGroups {
     try {
       for (const path of all) {
         await mkdir(path)
-        // its task may read what its limits are
+        // let the task read its limits
         await chmod(path, 0o755)
       }
       const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(folders)
@@ -111,7 +110,7 @@ const NEEDED = ['memory', 'pids'] as const
 
 const hasCpu = ({ controllers }: CgroupFolder): boolean => controllers.includes('cpu')
 
-/** In version 1 each controller has a tree of its own, and this process's group may have groups below it. */
+/** In v1 each controller has its own hierarchy, and task cgroups can be children of ours. */
 function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
   const own = found.filter(({ isV2, depth }) => !isV2 && depth === 0)
   const wanted = [...NEEDED, 'cpu', 'cpuacct', 'freezer']
@@ -119,9 +118,7 @@ function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
   return wanted.every(name => bases.some(({ controllers }) => controllers.includes(name))) ? bases : []
 }
 
-/**
- * In version 2 a group with processes has no groups with limits below it, so those of tasks stand beside it or higher.
- */
+/** v2's "no internal processes" rule means task cgroups must be siblings of ours, or higher up. */
 function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolder[])[] {
   return found
     .filter(({ isV2, controllers }) => isV2 && NEEDED.every(name => controllers.includes(name)))
@@ -129,7 +126,7 @@ function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolde
     .map(base => [base])
 }
 
-/** Ends what killed nodes left running, and removes its groups. */
+/** Kills the processes of crashed nodes and removes their cgroups. */
 async function removeLeft(folder: string): Promise<void> {
   const names = await readdir(folder).catch(() => [] as string[])
   const left = names.filter(name => {
@@ -139,17 +136,17 @@ async function removeLeft(folder: string): Promise<void> {
   await Promise.all(
     left.map(async name => {
       const path = join(folder, name)
-      // a frozen process would not end
+      // a frozen process cannot exit
       await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)
       const pids = await readFile(join(path, 'cgroup.procs'), 'utf8').catch(() => '')
-      // one of another namespace is listed as 0, which would name this node's own group of processes
+      // processes in other PID namespaces are listed as 0, which would signal our own process group
       for (const pid of pids.split('\n').map(Number)) if (pid > 0) signalProcess(pid, 'SIGKILL')
       await removeGroups([path]).catch(() => undefined)
     })
   )
 }
 
-/** A group that still has processes after this long stays until the next start of a node, milliseconds. */
+/** A cgroup that is still busy after this is left for the next node start. */
 const REMOVE_MS = 2000
 
 async function removeGroups(paths: readonly string[]): Promise<void> {
@@ -161,7 +158,7 @@ async function removeGroups(paths: readonly string[]): Promise<void> {
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException
         if (code === 'ENOENT') break
-        // its processes have ended, and the kernel has not counted them all yet
+        // the cgroup stays busy briefly after its processes exit
         if (code !== 'EBUSY' || waitedMs >= REMOVE_MS) throw error
         await delay(5)
       }
@@ -169,7 +166,7 @@ async function removeGroups(paths: readonly string[]): Promise<void> {
   }
 }
 
-/** Throws when there is no such group, or no more. */
+/** Throws if the cgroup does not exist. */
 export async function usageV1(cpu: string, memory: string): Promise<GroupUsage> {
   const [ns, bytes] = await Promise.all([
     readFile(join(cpu, 'cpuacct.usage'), 'utf8'),
@@ -178,7 +175,7 @@ export async function usageV1(cpu: string, memory: string): Promise<GroupUsage> 
   return { cpuMs: Number(ns) / 1e6, peakBytes: Number(bytes) }
 }
 
-/** Throws when there is no such group, or no more. */
+/** Throws if the cgroup does not exist. */
 export async function usageV2(group: string): Promise<GroupUsage> {
   const [cpu, bytes] = await Promise.all([
     readFile(join(group, 'cpu.stat'), 'utf8'),
@@ -189,7 +186,7 @@ export async function usageV2(group: string): Promise<GroupUsage> {
   return { cpuMs: Number(/^usage_usec (\d+)/m.exec(cpu)?.[1] ?? 0) / 1000, peakBytes: Number(bytes) }
 }
 
-/** Whether the kernel has ended a process of the group for want of memory. Throws when there is no such group. */
+/** Whether a process in the cgroup was OOM-killed. Throws if the cgroup does not exist. */
 export async function hasLostProcess(memory: string, isV2: boolean): Promise<boolean> {
   return /^oom_kill [1-9]/m.test(await readFile(join(memory, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8'))
 }
@@ -208,9 +205,9 @@ class GroupV1 implements ControlGroup {
   async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
     await this.#write('cpu', 'cpu.shares', processorShares(niceness, 1024))
     await this.#write('memory', 'memory.limit_in_bytes', memoryBytes)
-    // a kernel that does not count swapped memory has no such file
+    // missing without swap accounting
     await this.#write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
-    // what waits in sockets, also in those to itself, is counted apart in this version, and only where it has a limit
+    // v1 accounts for socket buffers (including loopback) separately, and only if a limit is set
     await this.#write('memory', 'memory.kmem.tcp.limit_in_bytes', memoryBytes).catch(() => undefined)
     await this.#write('pids', 'pids.max', processes)
     await this.setCores(cores)

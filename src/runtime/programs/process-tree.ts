@@ -8,12 +8,12 @@ import type { GroupUsage } from './control-groups.ts'
 import { treeFromPs } from './ps.ts'
 
 const PAGE_BYTES = 4096
-/** of all processes together */
+/** Across the whole tree. */
 const MOST_OPEN_FILES = 65_536
-/** No program may have so many. A bomb of them would grow faster than they can be listed. */
+/** Above any task's limit. Bounds the scan, which a fork bomb would outrun. */
 const MOST_PROCESSES = 4096
 const MOST_ROUNDS = 64
-/** A file for each thread of an app at once would leave the node no descriptor for its database. */
+/** Opening one file per app thread at once could leave no descriptors for the database. */
 const READ_AT_ONCE = 32
 
 /** Both return undefined for a process that has exited. */
@@ -39,13 +39,13 @@ async function unlessExited<T>(read: () => T): Promise<T | undefined> {
     .catch(() => undefined)
 }
 
-/** A process with all that it started, where no control group holds them together. */
+/** A process and its descendants, for use without cgroups. */
 export class ProcessTree {
   readonly #root: number
   readonly #proc: ProcReader
   readonly #inTurn = pLimit(READ_AT_ONCE)
   #stopped = new Set<number>()
-  /** all that were there when they were stopped */
+  /** all pids seen by `stop` */
   #known: ReadonlySet<number> = new Set()
 
   constructor(root: number, { isTrusted = false } = {}) {
@@ -53,7 +53,7 @@ export class ProcessTree {
     this.#root = root
   }
 
-  /** Processor time that the kernel knows of so far, and memory at the moment. */
+  /** Cumulative CPU time and current memory. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
     const all = hasProcfs()
       ? await this.#inTurn.map(await this.#list(), async pid => await measureOne(pid, this.#proc))
@@ -67,9 +67,9 @@ export class ProcessTree {
   }
 
   /**
-   * Space on one disk that files take which have no name any more, but are still open.
-   * @param device the number of the disk
-   * @returns bytes; infinite when more files are open than can be looked at, or a process hides its own
+   * Disk space held by deleted files that are still open.
+   * @param device the file system's device number
+   * @returns bytes; Infinity if there are too many open files to scan, or a process hides them
    */
   async deletedBytes(device: number): Promise<number> {
     const found = new Map<number, number>()
@@ -79,8 +79,7 @@ export class ProcessTree {
         error.code === 'EACCES' ? undefined : []
       )
       if (open === undefined || (left -= open.length) < 0) return Infinity
-      // One at a time: an app that holds up an `execve` keeps each look waiting, and with it one of the four threads
-      // that Node has for all files.
+      // Sequential: an app that stalls an `execve` blocks each stat, and with it one of libuv's four threads.
       for (const fd of open) {
         const file = await stat(`/proc/${pid}/fd/${fd}`).catch(() => undefined)
         if (file?.isFile() === true && file.nlink === 0 && file.dev === device) found.set(file.ino, file.blocks * 512)
@@ -90,8 +89,8 @@ export class ProcessTree {
   }
 
   /**
-   * Stops all processes. One that was started meanwhile is found in the next round.
-   * @throws when there are always new ones
+   * Sends SIGSTOP to all processes, repeating until no new ones appear.
+   * @throws if they keep appearing
    */
   async stop(): Promise<void> {
     for (let before = -1, round = 0; before !== this.#stopped.size; round++) {
@@ -103,7 +102,7 @@ export class ProcessTree {
     }
   }
 
-  /** True when a process has started since all were stopped: then the app wakes its own ones up. */
+  /** Whether a process was forked since `stop`, which means the app resumed itself. */
   async hasNew(): Promise<boolean> {
     return (await this.#list()).some(pid => !this.#known.has(pid))
   }
@@ -118,7 +117,7 @@ export class ProcessTree {
     const found = [this.#root]
     for (const pid of found) {
       if (found.length > MOST_PROCESSES) break
-      // each thread has the processes that it started itself
+      // children are listed per thread
       const children = await this.#inTurn.map(
         (await this.#proc.threads(pid)) ?? [],
         async id => await this.#proc.file(pid, `task/${id}/children`)
@@ -129,22 +128,19 @@ export class ProcessTree {
   }
 }
 
-/** Room that others make on the disk hides what a task takes: its open files are looked at so often in any case. */
+/** Scan regardless of free space, because space freed by others can mask a task's usage. */
 const LOOK_MS = 2000
-/** An app with many open files makes a look take long. That time is the node's, and outside of the app's limits. */
+/** Ratio of idle to scan time. Many open files make scans slow, at the node's expense. */
 const RESTS_PER_LOOK = 20
 
-/** Notices when files that were deleted while they are open take more than a task may write. */
+/** Detects a task that exceeds its output quota through deleted open files. */
 export class DeletedFiles {
   readonly #folder: string
   readonly #mostBytes: number
   readonly #freeAtStart: Promise<number>
   #nextLookMs = performance.now() + LOOK_MS
 
-  /**
-   * To be made before the task writes.
-   * @param folder on the disk to which it will
-   */
+  /** Construct before the task starts writing, with a directory on the disk it writes to. */
   constructor(folder: string, mostBytes: number) {
     this.#folder = folder
     this.#mostBytes = mostBytes
@@ -152,9 +148,9 @@ export class DeletedFiles {
     this.#freeAtStart.catch(() => undefined)
   }
 
-  /** @param root tells the first process of the task */
+  /** @param root returns the task's root pid */
   async areTooMany(root: () => Promise<number>): Promise<boolean> {
-    // looking at all open files takes long, and others use the disk as well
+    // free space is a cheap trigger for the slow scan, but no proof, since the disk is shared
     const isFuller = (await this.#freeAtStart) - (await freeBytes(this.#folder)) > this.#mostBytes
     const startMs = performance.now()
     if (!isFuller && startMs < this.#nextLookMs) return false
@@ -162,14 +158,14 @@ export class DeletedFiles {
     const bytes = await new ProcessTree(await root()).deletedBytes(dev)
     const endMs = performance.now()
     this.#nextLookMs = endMs + Math.max(LOOK_MS, (endMs - startMs) * RESTS_PER_LOOK)
-    // files that cannot be seen count against a task only where the disk is fuller
+    // unscannable files count against the task only if free space has dropped
     return bytes > this.#mostBytes && (isFuller || bytes < Infinity)
   }
 }
 
 async function measureOne(pid: number, proc: ProcReader): Promise<{ cpuMs: number; bytes: number; threads: number }> {
   const threads = (await proc.threads(pid)) ?? []
-  // the first thread may have ended, and would then say that there is no memory
+  // the main thread may have exited and would then report no memory
   const thread = threads.at(-1) ?? pid
   const [stat, memory] = await Promise.all([proc.file(pid, 'stat'), proc.file(pid, `task/${thread}/statm`)])
   const [, resident = '0', shared = '0'] = memory?.split(' ') ?? []

@@ -21,7 +21,7 @@ export interface ProgramEnd {
   readonly exitCode: number
   readonly oomKilled: boolean
   readonly usage: Usage
-  /** why this node ended it, when it did */
+  /** why the node killed it, if it did */
   readonly stopped: Failure | undefined
 }
 
@@ -29,13 +29,12 @@ interface Surroundings {
   readonly task: Task
   readonly io: TaskIo
   readonly logs: LogCapture
-  /** what it wrote */
   readonly area: ResultArea
-  /** on the disk that has the area */
+  /** on the same disk as the area */
   readonly scratchDir: string
 }
 
-/** Says what came of a program that has ended, and collects its results. */
+/** Determines a finished program's outcome and collects its results. */
 export async function programOutcome(end: ProgramEnd, around: Surroundings): Promise<TaskOutcome> {
   const { limits } = around.task
   const { collect, signal } = around.io
@@ -46,7 +45,7 @@ export async function programOutcome(end: ProgramEnd, around: Surroundings): Pro
     usage: end.usage,
     logs
   })
-  // an app can make the look take minutes, and its slot with it
+  // skip the scan, which an app can stretch to minutes while holding its slot
   if (end.stopped !== undefined) return fail(end.stopped)
   const full = await around.area.fullness()
   const diskFreeMiB = Math.floor((await freeBytes(around.scratchDir)) / MIB)
@@ -68,7 +67,7 @@ export async function programOutcome(end: ProgramEnd, around: Surroundings): Pro
 /** With less free disk than this, a failed write is the machine's fault. */
 const DISK_LOW_MIB = 16
 
-/** Exit codes of a process that a signal ended: 128 and the signal's number. */
+/** 128 + the signal number. */
 const SIGKILL = 137
 const SIGXFSZ = 153
 
@@ -79,17 +78,17 @@ function endFailure(
   limits: Limits,
   logs: TaskLogs
 ): Failure | undefined {
-  // also where it says that all is well: a shell does, when the kernel has ended a program in the middle of a pipe
+  // even with exit code 0, which a shell returns if the OOM kill hit the middle of a pipeline
   if (oomKilled)
     return appFailure(
       'MEMORY_EXCEEDED',
-      `used more than ${limits.memoryMiB} MiB of memory and was ended by the kernel`,
+      `used more than ${limits.memoryMiB} MiB of memory and was killed by the kernel`,
       exitCode
     )
   if (exitCode === 0) return undefined
   if (diskFreeMiB < DISK_LOW_MIB) return diskFull(diskFreeMiB)
   if (exitCode === SIGXFSZ)
-    return appFailure('OUTPUT_EXCEEDED', 'wrote a single file larger than everything it may write', exitCode)
+    return appFailure('OUTPUT_EXCEEDED', 'wrote a single file larger than its whole output limit', exitCode)
   return exitFailure(exitCode, logs)
 }
 

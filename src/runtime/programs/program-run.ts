@@ -22,17 +22,14 @@ const MIB = 1024 * 1024
 export interface ProgramCommand {
   readonly file: string
   readonly args: readonly string[]
-  /** the whole environment of the command itself */
+  /** complete environment of the outer command */
   readonly env: Readonly<Record<string, string>>
   readonly cwd?: string
-  /**
-   * whether bubblewrap is the command: then it says on descriptor 3 how the program ended, and reads `filter` and
-   * `inside` on the two that follow
-   */
+  /** true for bubblewrap, which reports status on fd 3 and reads `filter` and `inside` from fds 4 and 5 */
   readonly inNamespaces: boolean
-  /** the environment of the program in the namespaces; no argument, because all users of a machine can read those */
+  /** environment inside the sandbox; not passed as arguments, which all local users can read */
   readonly inside?: Variables
-  /** of system calls */
+  /** seccomp filter */
   readonly filter?: Uint8Array | undefined
 }
 
@@ -40,18 +37,18 @@ interface ProgramBounds {
   readonly limits: Limits
   /** processes and threads */
   readonly processes: number
-  /** folders that the program may write, on one disk */
+  /** writable directories, all on one disk */
   readonly areas: readonly [ResultArea, ...ResultArea[]]
   readonly logs: LogCapture
   readonly signal: AbortSignal
   readonly gate: RunGate | undefined
   /** see `RunWatch` */
   readonly spentMs?: number
-  /** where none can be made, memory and processes are watched from outside */
+  /** without cgroups, memory and process counts are polled */
   readonly groups: ControlGroups | undefined
-  /** most that it may use at the moment */
+  /** current CPU limit */
   readonly cores: () => number
-  /** told only where it has a control group */
+  /** called only if the program has a cgroup */
   readonly onCpu?: TaskIo['onCpu']
   readonly onStart?: TaskIo['onStart']
   readonly isWarm?: boolean
@@ -59,20 +56,19 @@ interface ProgramBounds {
   readonly niceness: number
 }
 
-/**
- * Joins control groups, sets what the kernel limits for each process, and becomes the command. It costs a millisecond.
- */
+/** Joins the cgroups, sets rlimits and execs the command. Costs about 1 ms. */
 const ENTER = `
 while [ "$1" != -- ]; do echo 0 > "$1" || exit 125; shift; done; shift
 ulimit -n 4096 2>/dev/null; ulimit -l ${LOCKED_KIB} 2>/dev/null; ulimit -f "$1"; shift
 exec "$@"`
 
 /**
- * Puts two pipes and `cat` between a sandbox and the node. What Node gives a process for its output are sockets of this
- * machine's network. They tell its addresses, and carry open files: their reader closes those, for as long as the app
- * likes. They outlast the `kill 0` of an app, which reaches its whole process group.
+ * Relays output through two FIFOs and `cat`. Node's stdio pipes are sockets in the host's network namespace: they leak
+ * its addresses and can carry descriptors whose close blocks the reader for as long as the app likes. The relays
+ * survive an app's `kill 0`.
  *
- * Under root a container has another user, who has to open them as `/dev/stderr`. Their folder keeps all others out.
+ * The FIFOs are world-writable because a root node's container user must open them as `/dev/stderr`. Their directory
+ * keeps everyone else out.
  */
 const RELAY = `
 tools=$PATH:/usr/bin:/bin
@@ -81,13 +77,13 @@ relay() { trap '' HUP TERM; PATH=$tools exec cat 3>&- 4>&- 5>&-; }
 relay < "$1" &
 relay < "$2" >&2 &
 exec > "$1" 2> "$2"; shift 2`
-/** Longest wait for the rest of the output after bubblewrap has ended, milliseconds. */
+/** Timeout for draining output after bubblewrap exits. */
 const LAST_OUTPUT_MS = 5000
 
 /**
- * Runs a program to its end, reads its output, and holds it to its limits. All its processes are gone afterwards.
- * @param command gets the control group that the program will be in, if there is one
- * @throws when the sandbox could not be made; the program has not run then
+ * Runs a program under its limits and captures its output. None of its processes survives.
+ * @param command receives the program's cgroup, if any
+ * @throws if the sandbox could not be created, in which case the program has not run
  */
 export async function runProgram(
   command: (group: ControlGroup | undefined) => Promise<ProgramCommand>,
@@ -112,7 +108,7 @@ async function runIn(
   const blocks = Math.ceil(largestFile(limits) / 512)
   const inside = settingArgs(command.inside ?? {})
   const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
-  // before the relay, which a signal of the app can crash too
+  // the prelude also covers the relay, which an app's signal can crash
   const script = GIVE_WAY + (command.inNamespaces ? RELAY : '') + ENTER
   const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', 'pipe']
   if (command.inNamespaces) stdio.push('pipe', 'pipe')
@@ -123,7 +119,7 @@ async function runIn(
     stdio,
     env: { ...command.env },
     cwd: command.cwd ?? '/',
-    // only the process group holds a program's processes together where there are no namespaces, or not yet
+    // without a PID namespace, or before it exists, only the process group ties the processes together
     detached: true
   })
   const program = new RunningProgram(child.pid, group, bounds)
@@ -135,11 +131,11 @@ async function runIn(
   const watch = new RunWatch(bounds, program)
   bounds.onStart?.(async () => await program.used())
   const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
-  // what it left running would keep its output open
+  // leftover processes would keep the output open
   child.once('exit', () => {
     if (!command.inNamespaces) return endSandbox(child.pid)
     void program.endInside()
-    // its last words are still on their way
+    // let the relay drain first
     const drained = Promise.race([ended, delay(LAST_OUTPUT_MS, undefined, { ref: false })])
     void drained.then(() => endSandbox(child.pid))
   })
@@ -147,15 +143,15 @@ async function runIn(
     const { code, signal, status, failure } = await ended
     if (failure !== undefined) throw failure
     const wallMs = watch.ranMs
-    // The watch goes on meanwhile, as a program that it has just paused would never end.
+    // keep the watch active meanwhile: a program it has just paused could otherwise never exit
     await program.endInside()
     watch.end()
     const { cpuMs, peakBytes, oomKilled } = await program.used()
-    // bubblewrap does not wait for the first process inside
+    // bubblewrap does not reap the sandbox's PID 1
     if (command.inNamespaces) addOrphans(cpuMs)
-    // bubblewrap tells no exit code where a signal of the app to its group has ended it too
+    // bubblewrap reports no exit code if the app's signal to its process group killed it too
     const isTold = !command.inNamespaces || status.includes('"exit-code"')
-    // for a signal without a name, Node tells the code 0
+    // Node reports exit code 0 for an unnamed signal
     const isSignalled = code === null || (code === 0 && !isTold)
     const exitCode = isSignalled ? 128 + (signal === null ? 0 : constants.signals[signal]) : code
     const isMissing = missingProgram(logs.kept.stderr) !== undefined
@@ -171,12 +167,12 @@ async function runIn(
   }
 }
 
-/** Arguments that set an environment, as bubblewrap reads them. */
+/** Encodes an environment for bubblewrap's `--args`. */
 function settingArgs(env: Variables): Buffer {
   const args = Object.entries(env).flatMap(([name, value]) => ['--setenv', name, value])
   const text = args.map(arg => `${arg}\0`).join('')
-  // What follows a null byte would be an argument of its own, such as a folder of this machine to show. They are
-  // counted in what is sent: a value from the JSON of others may be a list, whatever its type says.
+  // A NUL byte would inject arguments, such as a host mount. Check the encoded text, because a value from untrusted
+  // JSON may be an array despite its type.
   if (text.split('\0').length !== args.length + 1) throw new Error('a variable of its environment has a null byte')
   return Buffer.from(text)
 }
@@ -184,12 +180,12 @@ function settingArgs(env: Variables): Buffer {
 interface ChildEnd {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
-  /** what bubblewrap said of the program */
+  /** bubblewrap's JSON status output */
   readonly status: string
   readonly failure?: Error
 }
 
-/** @param onFirst gets the mark of the first process in its namespaces, once bubblewrap has named that */
+/** @param onFirst receives the mark of the sandbox's PID 1 once bubblewrap reports it */
 async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: string) => void): Promise<ChildEnd> {
   // without free descriptors there are no pipes; `error` follows
   const [, stdout, stderr, statusPipe] = (child.stdio as ChildProcess['stdio'] | undefined) ?? []
@@ -214,32 +210,32 @@ async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: str
   })
 }
 
-/** Processor time in a pause, milliseconds. With more, the processes of an app have woken each other up. */
+/** More CPU time than this during a pause means that the app's processes resumed each other. */
 const MOST_RESTING_MS = 100
 
-/** A control group counts threads as processes. Without one, programs see all cores, and start threads for each. */
+/** cgroups count threads as processes. Without a cgroup, programs see all cores and start more threads. */
 const THREADS_PER_PROCESS = 4
 
 /** Walking /proc and the directories at every check costs about 10 % of a CPU. Warm apps are the owner's own. */
 const WARM_CHECK_MS = 500
 
-/** A program that is measured by its control group, or from outside where it has none. */
+/** A running program, measured by its cgroup or else by polling its process tree. */
 class RunningProgram implements Watched {
   readonly folder: string
   readonly #bounds: ProgramBounds
   readonly #group: ControlGroup | undefined
-  /** the process that was started; the others come from it */
+  /** the spawned process */
   readonly #root: number | undefined
   readonly #tree: ProcessTree
   readonly #deleted: DeletedFiles
   #peak: GroupUsage = { cpuMs: 0, peakBytes: 0 }
-  /** processor time when it was paused from outside; unset while it runs */
+  /** CPU time when it was paused by SIGSTOP; unset while running */
   #pausedAtMs: number | undefined
-  /** unset at first: less may be lent by now than when its group was made */
+  /** initially unset, because the limit may have dropped since the cgroup was created */
   #cores: number | undefined
   #checkedAt = -Infinity
   #ending: Promise<void> | undefined
-  /** mark of the first process in its namespaces */
+  /** mark of the sandbox's PID 1 */
   first: string | undefined
   cpuMs = 0
 
@@ -294,7 +290,7 @@ class RunningProgram implements Watched {
     this.#pausedAtMs = (await this.#tree.measure()).cpuMs
   }
 
-  /** Whether the app goes on in a pause. Stopped processes go on when one of their own tells them to. */
+  /** Whether the app is evading a pause by sending SIGCONT to its own processes. */
   async #isAwake({ cpuMs }: GroupUsage): Promise<boolean> {
     const pausedAtMs = this.#pausedAtMs
     if (pausedAtMs === undefined) return false
@@ -309,8 +305,8 @@ class RunningProgram implements Watched {
   }
 
   /**
-   * Resolves once nothing runs in its namespaces, however long that takes. What is left could swap a folder of its
-   * results for a link, and have files of this machine collected or removed.
+   * Kills everything in the namespace and waits without a timeout. A survivor could swap a result directory for a
+   * symlink (TOCTOU) and have host files collected or deleted.
    */
   async endInside(): Promise<void> {
     if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))

@@ -12,8 +12,8 @@ import { ensureSnapshot } from './memory-snapshot.ts'
 const HEAP_MIB = 160
 
 /**
- * Roughly how many bytes of WebAssembly a function has run before V8 compiles it once more, for speed. Its own figure
- * is so low that each task spends about as long on that as most of them run: the interpreter's functions are huge.
+ * Approximate bytes of WebAssembly a function executes before V8 tiers it up. With the default, optimizing the
+ * interpreter's huge functions takes about as long as a typical task.
  */
 const RUN_BEFORE_OPTIMIZED_BYTES = 100_000_000
 
@@ -46,8 +46,8 @@ export async function openInterpreterPool(
 const MAX_FAILURES = 3
 
 /**
- * Keeps fresh interpreters ready from the first task on. Each serves one task. Its replacement starts when it is taken
- * and ready, not earlier: it would take processor time from the one that a task waits for.
+ * Keeps single-use interpreters prestarted from the first task on. A replacement starts only once the taken
+ * interpreter is ready, so that the two do not compete for CPU.
  */
 export class InterpreterPool {
   readonly #command: SandboxCommand
@@ -65,7 +65,7 @@ export class InterpreterPool {
     this.#log = log
   }
 
-  /** The interpreter that started first. Rejects when it could not start. */
+  /** Takes the oldest interpreter. Rejects if it failed to start. */
   async take(): Promise<RunnerProcess> {
     if (this.#isClosed) throw new Error('the executor is closed')
     try {
@@ -75,12 +75,12 @@ export class InterpreterPool {
     }
   }
 
-  /** One only: several that start together would all be late. */
+  /** Prestarts just one, because concurrent starts delay each other. */
   startOne(): void {
     this.#refill(Math.min(1, this.#size()))
   }
 
-  /** Ends those that wait for a task and are too many, for a rest all. They are ready again from the next task on. */
+  /** Kills surplus idle interpreters, or all of them when resting. The next task refills the pool. */
   setResting(resting: boolean): void {
     this.#isResting = resting
     for (const started of this.#ready.splice(resting ? 0 : this.#size()))
@@ -139,7 +139,7 @@ export class InterpreterPool {
 }
 
 export interface PythonExecutorOptions extends SandboxedOptions {
-  /** folder of the interpreter's memory snapshot, which is kept between starts; nodes may share it */
+  /** persistent directory for the memory snapshot; nodes may share it */
   readonly cacheDir: string
   /** interpreters kept ready; default `slots` */
   readonly ready?: number

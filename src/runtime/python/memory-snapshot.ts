@@ -12,12 +12,11 @@ import { type RunnerIsolation, sandboxCommand } from '../sandbox/isolation.ts'
 import { RunnerProcess } from '../sandbox/runner-process.ts'
 
 const MAX_BYTES = 256 * 1024 * 1024
-/** An interpreter that has not sent its snapshot within this time is killed, milliseconds. */
 const TAKE_MS = 180_000
 
 /**
- * The path of a memory snapshot of a prepared interpreter, from which others start ten times faster. It is taken now
- * when `cacheDir` has none for this Pyodide and this Node, or only a damaged one. Several processes may ask at once.
+ * Returns the path of an interpreter memory snapshot, which makes startup ten times faster. Creates it unless
+ * `cacheDir` has an intact one for this Pyodide and Node version. Safe across concurrent processes.
  */
 export async function ensureSnapshot(
   cacheDir: string,
@@ -65,7 +64,7 @@ async function isWhole(path: string): Promise<boolean> {
   }
 }
 
-/** Removes parts left by a process that was killed. Nothing writes one now, because the lock is held. */
+/** Removes partial files left by a crash. The caller holds the lock, so none is being written. */
 async function removeParts(cacheDir: string): Promise<void> {
   for (const name of await readdir(cacheDir))
     if (/\.snapshot\.[^.]+\.part$/.test(name)) await removeFile(join(cacheDir, name))
@@ -91,7 +90,7 @@ async function saveSnapshot(path: string, isolation: RunnerIsolation, signal: Ab
   }
 }
 
-/** The snapshot in pieces, from an interpreter that ends after it. */
+/** Reads the snapshot from a throwaway interpreter. */
 async function takeSnapshot(isolation: RunnerIsolation, signal: AbortSignal): Promise<readonly Buffer[]> {
   const pieces: Buffer[] = []
   let bytes = 0

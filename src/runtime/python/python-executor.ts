@@ -12,9 +12,9 @@ import { RunningTasks } from '../running-tasks.ts'
 import { inputBytes } from '../task-layout.ts'
 import { type InterpreterPool, openInterpreterPool, type PythonExecutorOptions } from './interpreter-pool.ts'
 
-/** Resident memory of an interpreter beside the memory that its task may use. */
+/** An interpreter's resident memory on top of its task's limit. */
 const OVERHEAD_BYTES = 384 * 1024 * 1024
-/** Interpreters that a task may lose before it fails. */
+/** Interpreters to try before failing a task. */
 const MAX_INTERPRETERS = 4
 
 /**
@@ -90,9 +90,8 @@ class PythonExecutor implements Executor {
   }
 
   /**
-   * An interpreter that ends before it says that the task has begun was lost while it waited, and not through this
-   * task.
-   * @returns undefined in that case, when `mayRetry`
+   * An interpreter that exits before acknowledging the task died while idle, which is not the task's fault.
+   * @returns undefined in that case, if `mayRetry`
    */
   async #tryInterpreter(task: Task, io: TaskIo, mayRetry: boolean): Promise<TaskOutcome | undefined> {
     const message = taskMessage(task)
@@ -104,7 +103,7 @@ class PythonExecutor implements Executor {
       if (mayRetry && !io.signal.aborted) return undefined
       throw error
     }
-    // its start takes far more than a short task, and its successor starts now, whatever becomes of this one
+    // charge the startup even if cancelled: it dwarfs a short task, and a replacement is already starting
     io.onCpu?.(runner.newCpuMs())
     if (io.signal.aborted) {
       runner.kill()
@@ -129,7 +128,7 @@ class PythonExecutor implements Executor {
         }
       }
       void session.outcome.then(resolve)
-      // a busy node may learn only seconds later that the last byte has gone, with which the app begins
+      // watch first: the app starts on the last byte, which a busy node may notice only seconds later
       session.watch()
       session.send(message, () => session.start())
     })

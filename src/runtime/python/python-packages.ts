@@ -14,20 +14,19 @@ import { fileText } from '../../fs/read-file.ts'
 const run = promisify(execFile)
 const PIP_MS = 10 * 60_000
 
-/** What was fetched, beside the packages: the next run needs no network, and everybody can check what is shipped. */
+/** Manifest stored with the packages, so that later runs need no network and the contents can be audited. */
 const RECORD = 'fetched.json'
 
 interface Fetched {
-  /** of requirements.txt and the version of Python */
+  /** hash of requirements.txt and the Python version */
   readonly for: string
   readonly wheels: readonly { readonly name: string; readonly version: string; readonly sha256: string }[]
 }
 
 /**
- * Reads a block folder. The packages that its requirements.txt names are fetched with pip first, from the index that
- * pip is set up for, and become files of a `python-wasm` block.
- * @param requireTrust asked before pip runs
- * @throws NS_E_PACKAGES when they cannot be had, and what `readBlock` throws
+ * Reads a block directory. For a `python-wasm` block, first vendors its requirements.txt from pip's configured index.
+ * @param requireTrust called before pip runs
+ * @throws NS_E_PACKAGES if fetching fails, and the errors of `readBlock`
  */
 export async function readBlockWithPackages(
   named: string,
@@ -36,14 +35,14 @@ export async function readBlockWithPackages(
   requireTrust: (dir: string) => Promise<void>
 ): Promise<BlockFolder> {
   const found = await readBlock(named, kind)
-  // trust goes by the folder that is read, which the name need not lead to
+  // trust applies to the directory actually read, which may differ from the given name
   const { dir } = found
   if (found.block.manifest.platform !== 'python-wasm') return found
   const requirements = await firstFile([join(dir, 'requirements.txt'), join(dir, 'app', 'requirements.txt')])
   if (requirements === undefined || !namesPackages(requirements.text)) return found
   const python = pythonVersion()
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
-  // pip gets no link: one through /proc/self that stays in the folder for this process leads anywhere for another
+  // resolve symlinks first: one through /proc/self may be harmless for us but point anywhere for pip
   const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
   const before = await fileText(join(folder, RECORD)).catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
@@ -54,7 +53,7 @@ export async function readBlockWithPackages(
   return await readBlock(dir, kind)
 }
 
-/** Line by line: one pattern for the whole text takes minutes where a stranger made it of empty lines. */
+/** Matches per line to avoid ReDoS: a single pattern takes minutes on a file of empty lines. */
 function namesPackages(requirements: string): boolean {
   return requirements.split(/[\r\n]+/).some(line => /^\s*[^#\s]/.test(line))
 }
@@ -72,8 +71,8 @@ const PACKAGE = /^[a-z\d][\w.-]*[ \t]*(\[[\w., \t-]*\][ \t]*)?([<>=!~(;][\w.,*+!
 const HASH = /[ \t]+--hash=\w+:[\da-f]+/g
 
 /**
- * The packages that a requirements file names, a line for each. The folder may be that of a stranger, and for an
- * address, a file or an option in it pip would build a package, which runs what its maker wrote.
+ * Sanitizes a possibly untrusted requirements file. A URL, path or option could make pip build a package, which runs
+ * arbitrary code.
  * @throws NS_E_PACKAGES for anything but names, versions and hashes
  */
 function packagesIn({ path, text }: { readonly path: string; readonly text: string }): string {
@@ -87,14 +86,14 @@ function packagesIn({ path, text }: { readonly path: string; readonly text: stri
     if (name === '' || (PACKAGE.test(name) && !/[ \t]-/.test(name))) continue
     throw new NightshiftError(
       'NS_E_PACKAGES',
-      `${path} names ${JSON.stringify(line)}, which is no package of an index`,
-      { remedy: 'write names and versions only, such as "tabulate==0.9.0"; other packages belong into an image' }
+      `${path} names ${JSON.stringify(line)}, which is not a package from an index`,
+      { remedy: 'write names and versions only, such as "tabulate==0.9.0"; other packages belong in an image' }
     )
   }
   return `${lines.join('\n')}\n`
 }
 
-/** Only packages in plain Python, ready to use. But pip builds what one of them asks for by its address. */
+/** Installs pure-Python wheels only. Note that pip still builds a dependency that a wheel specifies by URL. */
 async function install(
   requirements: { readonly path: string; readonly text: string },
   folder: string,
@@ -105,7 +104,7 @@ async function install(
   const clear = async (): Promise<void> => {
     for (const path of [fresh, report, list]) await removeTree(path)
   }
-  // a stranger's folder may come with links of these names
+  // an untrusted directory may contain symlinks with these names
   await clear()
   try {
     await writeFile(list, packages)
@@ -116,7 +115,7 @@ async function install(
         ...['--only-binary=:all:', '--implementation', 'py', '--abi', 'none', '--platform', 'any'],
         ...['--python-version', python, '--target', fresh, '--report', report, '-r', list]
       ],
-      // Python would load modules from the folder in which the command was called
+      // Python would import modules from the current directory
       { cwd: '/', timeout: PIP_MS, maxBuffer: 16 * 1024 ** 2 }
     )
     const wheels = wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
@@ -163,7 +162,7 @@ function notFetched(requirements: string, error: Error & { stderr?: string; code
   const why = error.code === 'ENOENT' ? 'there is no python3 with pip here' : (said || error.message).trim().slice(-500)
   return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
     remedy:
-      'install python3 with pip and see that it reaches its index; ' +
+      'install python3 with pip and check that it can reach its index; ' +
       `or put the packages into app/${PACKAGES_FOLDER} yourself`
   })
 }

@@ -14,10 +14,7 @@ import { process } from './own-process.ts'
 const BATCH_BYTES = 64 * 1024
 const nap = new Int32Array(new SharedArrayBuffer(4))
 
-/**
- * The runner's end of the pipes. Reads and writes block: a runner does one thing at a time, and a full pipe slows down
- * an app that writes faster than the node reads.
- */
+/** The runner's side of the IPC pipes. I/O is blocking: a runner is sequential, and a full pipe gives backpressure. */
 export class Channel {
   readonly #input = Buffer.allocUnsafeSlow(BATCH_BYTES)
   #start = 0
@@ -38,7 +35,7 @@ export class Channel {
     return this.#read(size) ?? process.reallyExit(0)
   }
 
-  /** Sends a frame, with `flush` at once, otherwise together with the next. */
+  /** Sends a frame, which is buffered unless `flush` is set. */
   send(kind: number, payload: Uint8Array, flush: boolean): void {
     this.#put(header(kind, payload.byteLength))
     this.#put(payload)
@@ -120,7 +117,7 @@ function writeAll(bytes: Uint8Array): void {
   }
 }
 
-/** Repeats a call for which the pipe was not ready. Ends the process when the node is gone. */
+/** Retries on EAGAIN and EINTR. Exits if the node is gone. */
 function retry(call: () => number): number {
   for (;;) {
     try {
@@ -134,7 +131,7 @@ function retry(call: () => number): number {
   }
 }
 
-/** Sends up to `limit` bytes of an app's output, and one more that tells the node that there was more. */
+/** Forwards up to `limit` bytes of output, plus one to signal truncation. */
 export function logWriter(channel: Channel, kind: number, limit: number): (bytes: Uint8Array) => void {
   let left = limit + 1
   return bytes => {

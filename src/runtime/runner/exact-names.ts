@@ -1,6 +1,6 @@
 /**
- * Has decoders that are made from now on keep a byte order mark. Both runtimes decode paths with them, and a result
- * checker that opens a stranger's file with that mark before its name would read the one without it.
+ * Makes new TextDecoders preserve a BOM. Both runtimes decode paths with them, so a result checker opening an
+ * untrusted file whose name starts with a BOM would otherwise read a different file.
  */
 export function keepByteOrderMarks(): void {
   globalThis.TextDecoder = class extends TextDecoder {

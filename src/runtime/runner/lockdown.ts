@@ -3,36 +3,35 @@ import { randomFillSync } from 'node:crypto'
 import fs from 'node:fs'
 import { Module } from 'node:module'
 
-/** What CPython's runtime uses while an app runs, beside the language itself. */
+/** Non-ECMAScript globals that Pyodide needs at run time. */
 const NEEDED = ['TextDecoder', 'TextEncoder']
 
 /**
- * Prepares this process for code of strangers. An app that finds its way from Python to JavaScript finds
- * the language without Node: nothing leads to files, sockets or signals, and nothing that others use can be changed.
- * The runner's own modules import what they need of Node.
+ * Hardens this process for untrusted code. An app that escapes from Python to JavaScript finds only frozen built-ins,
+ * with no access to files, sockets or signals. The runner's own modules must import the Node APIs they use.
  */
 export function lockDown(): void {
   const { performance, crypto } = globalThis
-  // an app can call these as C functions, and what reaches the output of this process passes for a fault of the node
+  // apps can call these as C functions, and stray process output would be blamed on the node
   const drop = (): void => undefined
   const harmless = {
     console: { log: drop, info: drop, warn: drop, error: drop },
     performance: { now: () => performance.now(), timeOrigin: performance.timeOrigin },
-    // the runtime notes an exit code there, which its exception tells as well
+    // Emscripten sets this; we take the exit code from its exception
     process: { set exitCode(_: unknown) {} },
     crypto: { getRandomValues: (view: Uint8Array<ArrayBuffer>) => crypto.getRandomValues(view) }
   }
   for (const name of Reflect.ownKeys(globalThis))
     if (!LANGUAGE.has(name) && !NEEDED.includes(String(name))) Reflect.deleteProperty(globalThis, name)
   Object.assign(globalThis, harmless)
-  // the files of a task are buffers, and lead to their class
+  // Buffer is reachable through the task's files
   for (const shared of [globalThis, Buffer, ...NAMELESS]) freezeAll(shared)
   takeModulesAway()
 }
 
 /**
- * CPython's runtime keeps Node's `require` and `fs` in functions that an app can call as C functions, whatever is
- * hidden from Python. What the runner has imported by name stays as it is.
+ * Pyodide captures `require` and `fs` in functions that an app can call as C functions, so disable both. The runner's
+ * named imports keep working.
  */
 function takeModulesAway(): void {
   for (const name of Object.keys(fs)) Reflect.deleteProperty(fs, name)
@@ -42,21 +41,21 @@ function takeModulesAway(): void {
   }
 }
 
-/** Freezes an object with all that can be reached from it. */
+/** Deep-freezes everything reachable from an object. */
 function freezeAll(root: unknown): void {
   const left = [root]
   while (left.length > 0) {
     const value = left.pop()
     if ((typeof value !== 'object' && typeof value !== 'function') || value === null || Object.isFrozen(value)) continue
     const properties: Readonly<Record<PropertyKey, PropertyDescriptor>> = Object.getOwnPropertyDescriptors(value)
-    // of each its value, or the functions that read and write it
+    // each property's value or accessors
     for (const key of Reflect.ownKeys(properties)) left.push(...Object.values<unknown>({ ...properties[key] }))
     left.push(Object.getPrototypeOf(value))
     Object.freeze(value)
   }
 }
 
-/** The globals of JavaScript itself. */
+/** ECMAScript globals. */
 const LANGUAGE: ReadonlySet<string | symbol> = new Set([
   'Object',
   'Function',
@@ -118,7 +117,7 @@ const LANGUAGE: ReadonlySet<string | symbol> = new Set([
   'WebAssembly'
 ])
 
-/** Objects of the language that have no global name. */
+/** Values that lead to intrinsics without a global name. */
 const NAMELESS: readonly unknown[] = [
   function* () {},
   async function* () {},

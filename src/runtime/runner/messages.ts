@@ -1,6 +1,6 @@
 /**
- * The messages between the node and a runner, over its stdin and stdout. The node sends a task's header and the bytes
- * of its files. The runner answers in frames, which the node does not trust.
+ * The node-runner protocol over stdin and stdout. The node sends a task header followed by file contents. The runner
+ * responds with frames, which are untrusted.
  */
 
 /** Kinds of frames. */
@@ -13,8 +13,8 @@ export const FRAME_HEADER = 5
 export const FRAME_MAX = 1024 * 1024
 
 /**
- * Bytes before the path in a `file` frame: the size of the file (6) and that of its path (2), little-endian. JSON would
- * let an app add what takes its node long to read, to each of a million files.
+ * Header of a `file` frame: file size (6 bytes) and path length (2), little-endian. Binary, because JSON would let an
+ * app make each of a million headers expensive to parse.
  */
 export const FILE_HEADER = 8
 
@@ -26,7 +26,7 @@ export interface TaskHeader {
   readonly entrypoint: string
   readonly env: Readonly<Record<string, string>>
   readonly outputDir: string
-  /** folders to create, even when they are empty */
+  /** directories to create, even if empty */
   readonly directories: readonly string[]
   readonly limits: RunnerLimits
   /** absent when the runner has it from an earlier task */

@@ -1,6 +1,5 @@
 /**
- * The process object for the runner's modules, which outlives `lockDown`. An import of `node:process` would open the
- * streams in it. After that a read of stdin no longer waits for the node, and an idle runner asks a thousand times a
- * second.
+ * A reference to `process` that survives `lockDown`. Importing `node:process` would initialize its streams and make
+ * stdin non-blocking, so an idle runner would poll a thousand times per second.
  */
 export const { process } = globalThis

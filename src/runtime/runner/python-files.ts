@@ -44,10 +44,7 @@ const KIND = 0o170000
 const DIRECTORY = 0o040000
 const REGULAR = 0o100000
 
-/**
- * Lets folders that are made from now on list files of any name. Their entries are in a plain object, which would hide
- * `__proto__` from a result checker.
- */
+/** Gives new directories a null-prototype entry map, so a file named `__proto__` cannot hide from a result checker. */
 export function listAnyName({ filesystems: { MEMFS: memfs } }: EmscriptenFs): void {
   const { createNode } = memfs
   memfs.createNode = (parent, name, mode, device) => {
@@ -57,10 +54,7 @@ export function listAnyName({ filesystems: { MEMFS: memfs } }: EmscriptenFs): vo
   }
 }
 
-/**
- * Enforces the limits of a task's files while they grow. Files count as memory, together with that of the interpreter.
- * Results have a limit of their own, too.
- */
+/** Enforces quotas on writes. All files count towards the memory limit, and results towards the output limit too. */
 export class FileQuota {
   readonly #fs: EmscriptenFs
   readonly #limits: RunnerLimits
@@ -68,7 +62,7 @@ export class FileQuota {
   readonly #memory: () => number
   #allBytes = 0
   #outputBytes = 0
-  /** the limit at which a write failed first */
+  /** the first limit that a write exceeded */
   exceeded: 'memory' | 'output-bytes' | undefined
 
   constructor(fs: EmscriptenFs, limits: RunnerLimits, outputDir: string, memory: () => number) {
@@ -126,7 +120,7 @@ export class FileQuota {
   }
 }
 
-/** `/proc/self/fd` only looks like one, and an app can move it anywhere. */
+/** `/proc/self/fd` has a directory's mode but no contents, and an app can move it anywhere. */
 function isFolder(node: FsNode): boolean {
   return (node.mode & KIND) === DIRECTORY && 'contents' in node
 }
@@ -143,12 +137,12 @@ function treeBytes(root: FsNode): number {
   return bytes
 }
 
-/** The results of a task. Links and devices are not allowed among them. */
+/** Collects a task's results, rejecting symlinks and devices. */
 export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): RunnerResults {
   const folder = fs.analyzePath(dir, true).object
-  // an error here would end the runner, and its worker would get the blame
+  // throwing would crash the runner, which is blamed on the worker
   if (folder === null || !isFolder(folder))
-    return { stop: 'output-invalid', message: `removed ${dir}, the folder for its results` }
+    return { stop: 'output-invalid', message: `removed ${dir}, its results directory` }
   return collectFiles(
     Object.entries<FsNode>(folder.contents),
     node => {

@@ -56,12 +56,12 @@ const PRELOADED = [
 /** Prepares a new interpreter. A snapshot is taken after it. */
 export const PREPARE = `import ${PRELOADED.join(', ')}`
 
-/** The folder of an app with the packages that were fetched for it. */
+/** An app's directory of vendored packages. */
 export const PACKAGES_FOLDER = 'python-packages'
 
-/** It becomes the last line of the log, of which an error shows 300 characters. */
+/** Appended to the last log line, which errors truncate to 300 characters. */
 const PACKAGES_HINT =
-  'python-wasm has the standard library, and what requirements.txt names of packages in plain Python. For ' +
+  'python-wasm has the standard library, and the pure-Python packages listed in requirements.txt. For ' +
   'others set platform in manifest.json to docker, with an image that has them, or to host for your own machines'
 
 /**
@@ -83,7 +83,7 @@ def __nightshift():
 
     for name in [n for n in sys.modules if n.partition('.')[0] in hidden]:
         loader = getattr(sys.modules.pop(name), '__loader__', None)
-        # it holds an object of Pyodide, where gc would find it
+        # this Pyodide proxy would be reachable through gc
         if hasattr(loader, 'jsproxy'):
             del loader.jsproxy
     sys.meta_path[:] = [Hidden()] + [
@@ -129,21 +129,21 @@ def __nightshift():
         if value is None:
             return 0
         if isinstance(value, int):
-            # a flag of an enum would stay one, and may be written as its name
+            # force a plain int: an IntFlag could be formatted as its name
             return int.__and__(value, 0xff)
         print(value, file=sys.stderr)
         return 1
 
     def close_files():
-        # What waits in their buffers is written when Python lets go of the app's modules. That takes time, so it is
-        # done only with more open than the three streams and this list.
+        # Buffered writes are flushed when the app's modules are released. That is slow, so it is skipped
+        # if only stdio and this listing are open.
         if len(os.listdir('/proc/self/fd')) <= 4:
             return
         for names in [vars(module) for module in list(sys.modules.values()) if type(module) is types.ModuleType]:
             if str(names.get('__file__')).startswith('${APP_DIR}/'):
-                # the youngest first, whose last steps may need the older ones
+                # newest first, because finalizers may need older names
                 names.update(dict.fromkeys(name for name in reversed(names) if name != '__builtins__'))
-        # of those in circles, a file may be closed before its buffer
+        # in a reference cycle, a file may be closed before its buffer
         for file in gc.get_objects():
             if type(file) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
                 with contextlib.suppress(ValueError):

@@ -6,7 +6,7 @@ import { HARNESS, PREPARE } from './python-harness.ts'
 /** CPython in WebAssembly, ready for one task. */
 export interface Interpreter {
   readonly fs: EmscriptenFs
-  /** Runs a script of the app folder. `memory` tells whether memory ran out. */
+  /** Runs a script in the app directory. `memory` is true if it ran out of memory. */
   run: (entrypoint: string, env: Readonly<Record<string, string>>) => { exit: number; memory: boolean }
   /** Sets the receivers of the app's output. */
   onOutput: (stdout: (bytes: Uint8Array) => void, stderr: (bytes: Uint8Array) => void) => void
@@ -20,7 +20,7 @@ export async function startInterpreter(snapshotPath: string | undefined): Promis
     try {
       return seal(await load({ ...BASE, _loadSnapshot: new Uint8Array(readFileSync(snapshotPath)) }))
     } catch {
-      // A snapshot that does not load costs only time.
+      // fall back to a cold start
     }
   }
   const python = await load(BASE)
@@ -41,9 +41,9 @@ type LoadOptions = NonNullable<Parameters<(typeof import('pyodide'))['loadPyodid
 const BASE: LoadOptions = {
   jsglobals: {},
   stdin: () => null,
-  // what an app writes to /dev/tty would go to the output of this process, which its node reads as frames
+  // writes to /dev/tty would reach our stdout, which the node parses as frames
   stdout: () => undefined,
-  // and a flood at /dev/tty1 would end this process, which passes for a fault of the node
+  // flooding /dev/tty1 would kill this process, which is blamed on the node
   stderr: () => undefined,
   env: {
     HOME: '/tmp',
@@ -62,10 +62,7 @@ async function load(options: LoadOptions): Promise<PyodideAPI> {
   return await loadPyodide(options)
 }
 
-/**
- * What Pyodide offers to JavaScript and an app has no use for: sockets, files of the host, packages from the net, and
- * a second start, which would bring them back.
- */
+/** Pyodide APIs to remove: sockets, host files, package downloads, and the bootstrap that would restore them. */
 const WAYS_OUT = [
   'finalizeBootstrap',
   'initializeNodeSockFS',
@@ -90,8 +87,8 @@ function seal(python: PyodideAPI): Interpreter {
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
   for (const name of WAYS_OUT) Reflect.deleteProperty(internals._api, name)
-  // One of its other file systems reads and writes what this process has open. They are emptied, as several ways lead
-  // to each.
+  // One of the other file systems can access this process's descriptors. Empty each object, since there are several
+  // references to it.
   for (const [name, system] of Object.entries(internals.FS.filesystems))
     if (name !== 'MEMFS') for (const key of Object.keys(system)) Reflect.deleteProperty(system, key)
   return {

@@ -9,8 +9,7 @@ import { type Interpreter, startInterpreter, takeSnapshot } from './python-inter
 import { startReport } from './results.ts'
 
 /**
- * The program of a Python runner process. It runs one task in one interpreter and ends.
- *
+ * Entry point of a Python runner. Runs one task and exits.
  * @param mode `serve`, or `snapshot` to send a memory snapshot instead
  */
 async function main(mode: string | undefined, snapshotPath: string | undefined): Promise<void> {
@@ -40,7 +39,7 @@ function runTask(
 ): DoneReport {
   const report = startReport()
   place(interpreter, channel, task)
-  // from here on an early end is the app's
+  // from here on, a crash is attributed to the app
   channel.send(FRAME.begun, new Uint8Array(0), true)
   interpreter.onOutput(
     logWriter(channel, FRAME.stdout, task.limits.logBytes),
@@ -65,9 +64,9 @@ function runTask(
   return report({ exit: 0 })
 }
 
-/** Writes the task's files into the interpreter's file system, the app folder read-only. */
+/** Writes the task's files into the interpreter's file system. The app directory is read-only. */
 function place({ fs }: Interpreter, channel: Channel, task: TaskHeader): void {
-  // all of them first: the node's watch begins then, and some names take hours to place
+  // read everything first so that the node's timer starts: crafted names can take hours to create
   const files = [...(task.bundle ?? []), ...task.files].map(([path, size]) => [path, channel.fileBytes(size)] as const)
   const folders = new Set<string>([APP_DIR])
   for (const directory of [APP_DIR, task.outputDir, ...task.directories]) fs.mkdirTree(directory)

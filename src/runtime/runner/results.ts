@@ -8,12 +8,12 @@ export type Files = ReadonlyArray<readonly [path: string, bytes: Uint8Array]>
 /** Result files in path order, or why they may not leave the sandbox. */
 export type RunnerResults = { readonly files: Files } | { readonly stop: StopKind; readonly message: string }
 
-/** Names and nodes in a folder of an in-memory file system. */
+/** Entries of an in-memory directory. */
 type Entries<Node> = Iterable<readonly [name: string, node: Node]>
 
 /**
- * Collects the files below a folder of an in-memory file system.
- * @param read returns the entries of a folder, the bytes of a file, and undefined for everything else
+ * Collects the files under an in-memory directory.
+ * @param read returns a directory's entries, a file's bytes, or undefined for anything else
  */
 export function collectFiles<Node>(
   folder: Entries<Node>,
@@ -49,15 +49,15 @@ function invalid(message: string): RunnerResults {
   return { stop: 'output-invalid', message }
 }
 
-/** Measures a task from now on. The function that it returns makes the task's last message. */
+/** Starts measuring a task. The returned function builds its final report. */
 export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message'>) => DoneReport {
   const started = process.cpuUsage()
   return end => {
     const { user, system } = process.cpuUsage(started)
-    // the node takes a code below zero or a long frame for a broken sandbox, and its worker gets the blame
+    // the node treats a negative code or oversized frame as a sandbox fault, which is blamed on the worker
     return {
       ...end,
-      // no failure may become a success by that: it is the yes of a checker
+      // a failure must never wrap to 0, which a result checker uses for "accept"
       exit: end.exit === 0 ? 0 : end.exit >>> 0 || 1,
       message: end.message?.slice(0, 1000),
       cpuMs: (user + system) / 1000,

@@ -171,7 +171,6 @@ class TaskFileHandle extends Fd {
   }
 }
 
-/** A folder that cannot change. */
 export class ReadonlyDirectory extends Directory {
   override path_open(_oflags: number, _rights: bigint, _flags: number): { ret: number; fd_obj: OpenDirectory } {
     return { ret: wasi.ERRNO_SUCCESS, fd_obj: new TaskDirectory(this) }
@@ -182,7 +181,7 @@ export class ReadonlyDirectory extends Directory {
   }
 }
 
-/** A folder for results. New files in it count against the task's limits. */
+/** An output directory. New files count towards the task's quota. */
 export class WritableDirectory extends Directory {
   readonly #quota: WasiQuota
   constructor(contents: Map<string, Inode>, quota: WasiQuota) {
@@ -224,10 +223,10 @@ export class WritableDirectory extends Directory {
 /** Each listing begins with "." and "..". */
 const DOT_NAMES = 2
 
-/** An open folder. It is pre-opened when it has a name. */
+/** An open directory; a WASI preopen if it has a name. */
 export class TaskDirectory extends OpenDirectory {
   readonly #name: string | undefined
-  /** what was in it when its listing began */
+  /** snapshot of the names when the listing began */
   #listed: readonly string[] | undefined
 
   constructor(directory: Directory, name?: string) {
@@ -245,7 +244,7 @@ export class TaskDirectory extends OpenDirectory {
       : { ret: wasi.ERRNO_SUCCESS, prestat: wasi.Prestat.dir(this.#name) }
   }
 
-  /** The library counts among the files that are there now: an app that removes some as it goes would miss others. */
+  /** The library indexes the live entries, so deleting while iterating would skip some. */
   override fd_readdir_single(cookie: bigint): { ret: number; dirent: wasi.Dirent | null } {
     if (cookie === 0n || this.#listed === undefined) this.#listed = [...this.dir.contents.keys()]
     if (cookie < DOT_NAMES) return super.fd_readdir_single(cookie)
@@ -259,7 +258,7 @@ export class TaskDirectory extends OpenDirectory {
     return { ret: wasi.ERRNO_SUCCESS, dirent: null }
   }
 
-  /** The library says yes to one that is there: an app that looks for a free name would write over its results. */
+  /** The library succeeds on an existing directory, so an app probing for a free name would overwrite its results. */
   override path_create_directory(path: string): number {
     return this.path_open(0, path, wasi.OFLAGS_CREAT | wasi.OFLAGS_DIRECTORY | wasi.OFLAGS_EXCL, 0n, 0n, 0).ret
   }

@@ -14,7 +14,7 @@ interface WasiEnd {
 /** The only module from which a WASI command may import. */
 const NAMESPACE = 'wasi_snapshot_preview1'
 
-/** What keeps a module from running as a WASI command; undefined when nothing does. */
+/** Why a module is not a valid WASI command; undefined if it is. */
 export function commandProblem(module: WebAssembly.Module): string | undefined {
   const offered = new WASI([], [], []).wasiImport
   for (const { module: from, name, kind } of WebAssembly.Module.imports(module)) {
@@ -36,7 +36,7 @@ export function runModule(
   stdout: (bytes: Uint8Array) => void,
   stderr: (bytes: Uint8Array) => void
 ): WasiEnd {
-  // the library numbers files across tasks: by how many it makes, one could tell the next something
+  // the library's global inode counter would be a covert channel between tasks
   Object.assign(Inode, { next_ino: 1n })
   const quota = new WasiQuota(task.limits, totalBytes(bundle) + totalBytes(files))
   const output = new WritableDirectory(new Map(), quota)
@@ -64,7 +64,7 @@ export function runModule(
     const calls = task.limits.memoryBytes > 2 ** 31 ? unsigned(host.wasiImport) : host.wasiImport
     const instance = new WebAssembly.Instance(module, { [NAMESPACE]: calls })
     memory = instance.exports['memory'] as WebAssembly.Memory
-    // a module chooses the types of what it imports
+    // the module declares its imports' types, so this may not be a number
     const exit = Number(start(host, instance))
     if (quota.exceeded !== undefined) return { exit, stop: quota.exceeded, results: [] }
     if (exit !== 0) return { exit, ...memoryStop(quota.memoryBytes(), task.limits), results: [] }
@@ -77,8 +77,8 @@ export function runModule(
 }
 
 /**
- * Addresses from 2 GiB on come as numbers below zero, which the library would count from the end of the memory. Tasks
- * with less do without this, as it makes each call slower.
+ * Pointers from 2 GiB up arrive as negative numbers, which the library would index from the end of memory. Only
+ * applied to tasks that large, because it slows every call.
  */
 function unsigned(calls: WASI['wasiImport']): WASI['wasiImport'] {
   for (const [name, call] of Object.entries(calls))

@@ -53,12 +53,12 @@ function capTables(reader: Reader): number[] {
 }
 
 const PAGE = 65536
-/** All that 32 bits reach. V8 refuses a module whose maximum is higher. */
+/** The 32-bit address space. V8 rejects a higher maximum. */
 const MOST_PAGES = 65536
 const SECTION = { import: 2, table: 4, memory: 5 } as const
 const FLAG = { hasMaximum: 1, shared: 2, wide: 4 } as const
 
-/** Most entries of a table. V8 needs 16 bytes for each. */
+/** V8 needs 16 bytes per entry. */
 const TABLE_ENTRIES = 1024 * 1024
 
 const TABLES = 16
@@ -107,7 +107,7 @@ class Reader {
 
   byte(): number {
     const value = this.#bytes[this.at++]
-    if (value === undefined) throw new ModuleRefused('invalid', 'is cut short')
+    if (value === undefined) throw new ModuleRefused('invalid', 'is truncated')
     return value
   }
 
@@ -126,7 +126,7 @@ class Reader {
   }
 
   take(size: number): Uint8Array {
-    if (this.at + size > this.#bytes.byteLength) throw new ModuleRefused('invalid', 'is cut short')
+    if (this.at + size > this.#bytes.byteLength) throw new ModuleRefused('invalid', 'is truncated')
     return this.#bytes.subarray(this.at, (this.at += size))
   }
 }

@@ -18,10 +18,7 @@ interface Refusal {
   readonly message: string
 }
 
-/**
- * The program of a WebAssembly runner process. It runs one task of an app after the other, each in a fresh instance,
- * until the node closes the pipe.
- */
+/** Entry point of a WebAssembly runner. Runs one app's tasks in fresh instances until the node closes the pipe. */
 function main(): void {
   keepByteOrderMarks()
   const channel = new Channel()
@@ -73,7 +70,7 @@ function compile(bundle: Bundle, task: TaskHeader): WebAssembly.Module | Refusal
   }
 }
 
-/** In one order: else the job that sends an app first would choose how it lists its folder for later ones. */
+/** Sorted, or the first job to send an app would control the directory order for later jobs. */
 function receive(channel: Channel, files: readonly PlacedFile[]): Files {
   return files.map(([path, size]) => [path, channel.fileBytes(size)] as const).sort(([a], [b]) => comparePaths(a, b))
 }

@@ -8,13 +8,12 @@ const run = promisify(execFile)
 
 const NOBODY = '65534'
 const HOSTNAME = 'nightshift'
-/** The descriptor on which bubblewrap reads the filter of system calls; see `sendFilter`. */
+/** Descriptor from which bubblewrap reads the seccomp filter; see `sendFilter`. */
 const FILTER_FD = 4
 
 /**
- * What bubblewrap is told for every sandbox, so that none is weaker than the others: namespaces of its own, a user
- * without rights, and the end when its node ends. Options that weaken something must come after these. Bubblewrap must
- * lead a session of its own, so that no terminal can be reached.
+ * Baseline for every sandbox: private namespaces, an unprivileged user, and termination with the node. Options that
+ * relax it must come afterwards. Start bubblewrap as a session leader, so that it has no controlling terminal.
  */
 export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<readonly string[]> {
   return [
@@ -28,15 +27,15 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
   ]
 }
 
-/** They name the keys of the node's user and, before Linux 5.13, all processes. Engines cover them too. */
+/** These leak the user's keyring and, before Linux 5.13, all processes. Engines mask them too. */
 const COVERED = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(path))
 
 /**
- * The `/proc` of a sandbox for programs. It is read-only: one file there is the memory of the first process, with which
- * an app could stay after its task, and another says whom the kernel ends where memory runs out.
+ * `/proc` for program sandboxes. Read-only, because an app could write PID 1's memory to outlive its task, or change
+ * its OOM score.
  *
- * The descriptors of that process are covered. Bubblewrap starts the app first, and only then closes its own there. One
- * is the `/proc` of this machine, whose ".." leads to all files of the node's user, and a quick app can get to it.
+ * PID 1's descriptors are masked because bubblewrap closes them only after starting the app. One is the host's
+ * `/proc`, so an app that wins the race could reach all of the user's files through "..".
  */
 export const PROC_ARGS: readonly string[] = [
   ...['--proc', '/proc', '--remount-ro', '/proc'],
@@ -53,32 +52,29 @@ export const GPU_PROC_ARGS: readonly string[] = [
   ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path])
 ]
 
-/**
- * The `/dev` of a sandbox for programs. Its `tty` would be that of the machine: a watch on it tells the moment of each
- * key that a program of the owner reads there.
- */
+/** `/dev` for program sandboxes. Masks the host's `tty`, where inotify would leak the owner's keystroke timing. */
 export const DEV_ARGS: readonly string[] = ['--dev', '/dev', '--ro-bind', '/dev/null', '/dev/tty']
 
 /**
- * Mounts the file of its first word read-only, and becomes that. Where it cannot, nothing runs. The `mount` of BusyBox
- * leaves a new one writable without a word, and needs a second call.
+ * Bind-mounts $0 read-only and execs it; fails closed. BusyBox `mount` silently leaves a new bind mount writable,
+ * hence the remount.
  */
 const CALL_READ_ONLY = `
 close() { PATH=$PATH:/usr/bin:/bin mount -n -o "$1",ro,nosuid,nodev "$0" "$0"; }
 close bind && { [ ! -w "$0" ] || close remount,bind; } && exec "$0" "$@"`
 
 /**
- * The words that call bubblewrap for a program. That reaches bubblewrap's file by `/proc`, and outlives it by a moment.
- * Where the file is of its user, as it is for root, or open to a group, it could write its own code there, for the next
- * start. So such a one is called through a read-only mount.
- * @param uid of the program, on this machine
+ * The command that invokes bubblewrap. A sandboxed program can reach the binary through `/proc` and briefly outlive
+ * it, so it could overwrite one that its user owns (as root does) or that is group-writable. Such a binary is run
+ * through a read-only mount.
+ * @param uid the program's host uid
  */
 export function bubblewrapFor(uid = process.getuid?.()): readonly string[] {
   const file = programFile('bwrap')
   if (file === undefined) return ['bwrap']
   const { uid: owner, mode } = statSync(file)
   if (owner !== uid && (mode & 0o022) === 0) return ['bwrap']
-  // some systems give namespaces only to the real root
+  // some systems allow namespaces only for the real root
   const user = uid === 0 && mayMount() ? [] : ['--map-root-user']
   const apart = [programFile('unshare') ?? '/usr/bin/unshare', ...user, '--mount', '--propagation', 'slave']
   return [...apart, '/bin/sh', '-c', CALL_READ_ONLY, realpathSync(file)]
@@ -91,13 +87,13 @@ function programFile(name: string): string | undefined {
 
 const CAP_SYS_ADMIN = 1n << 21n
 
-/** In a container root may not. */
+/** Whether we have CAP_SYS_ADMIN, which root may lack in a container. */
 export function mayMount(): boolean {
   const [, rights = '0'] = /^CapEff:\t(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? []
   return (BigInt(`0x${rights}`) & CAP_SYS_ADMIN) !== 0n
 }
 
-/** Closes all descriptors from its first word on, and becomes the rest. Where it cannot, nothing runs. */
+/** Closes all descriptors from $1 up and execs the remaining arguments; fails closed. */
 const CLOSE_OTHERS = `
 for fd in /proc/self/fd/*; do
   fd=\${fd##*/}
@@ -106,12 +102,12 @@ for fd in /proc/self/fd/*; do
 done
 shift; exec "$@"`
 
-/** Dash can name no descriptor above 9, and the systems that have it as their shell have bash too. */
+/** Dash cannot address descriptors above 9; systems that use it also have bash. */
 const CLOSING_SHELL = existsSync('/bin/bash') ? ['/bin/bash', '--norc', '-p'] : ['/bin/sh']
 
 /**
- * The words that start a command with its first `count` descriptors only. The database opens its files for all children
- * of a node, and bubblewrap hands on what it gets: an app could read and write them.
+ * Wraps a command so that it inherits only the first `count` descriptors. The database opens its files without
+ * O_CLOEXEC, and bubblewrap would pass them on to the app.
  */
 export function withDescriptors(count: number, command: readonly string[]): readonly string[] {
   return [...CLOSING_SHELL, '-c', CLOSE_OTHERS, 'sh', String(count), ...command]
@@ -148,17 +144,14 @@ export function tmpfsArgs({ tmpfsSize }: BubblewrapFeatures, path: string, bytes
   return ['--perms', '1777', ...(tmpfsSize ? ['--size', String(bytes)] : []), '--tmpfs', path]
 }
 
-/**
- * Ends a sandbox whose bubblewrap was started as the leader of a process group. Until a sandbox is made, its first
- * process waits for bubblewrap's own and would wait on when that one is gone: the group holds both.
- */
+/** Kills bubblewrap's process group. Killing bubblewrap alone during setup would leave PID 1 waiting forever. */
 export function endSandbox(bubblewrap: number | undefined): void {
   if (bubblewrap !== undefined) signalProcess(-bubblewrap, 'SIGKILL')
 }
 
 /**
- * Ends what a killed node left of sandboxes that it was just making. Made ones end with their node. Linux only.
- * @returns how many there were
+ * Kills sandboxes orphaned during setup by a crashed node; complete ones die with it. Linux only.
+ * @returns the number killed
  */
 export async function endLeftSandboxes(): Promise<number> {
   const pids = await processesOf(USERS)
@@ -166,13 +159,13 @@ export async function endLeftSandboxes(): Promise<number> {
   return pids.filter((pid, i) => areLeft[i] === true && signalProcess(pid, 'SIGKILL')).length
 }
 
-/** Whose sandboxes are those of this user: root starts containers as nobody. */
+/** Uids that own this user's sandboxes; root starts containers as nobody. */
 const USERS = process.getuid?.() === 0 ? [0, Number(NOBODY)] : [Number(process.getuid?.())]
 
-/** Whether the process waits inside a sandbox of a node for a bubblewrap that has ended. */
+/** Whether the process is the PID 1 of one of our sandboxes whose bubblewrap has exited. */
 async function isLeft(pid: number): Promise<boolean> {
   const [name = '', parent = '', ids = ''] = await statusOf(pid)
-  // inside it has the first id; any process of an app can take that name, and keep those waiting who ask for its words
+  // check for PID 1 first: any app process can call itself bwrap and block readers of its cmdline
   if (name !== 'bwrap' || !ids.endsWith('\t1') || (await statusOf(parent))[0] === 'bwrap') return false
   return (await processWords(pid)).some((word, i, words) => word === '--hostname' && words[i + 1] === HOSTNAME)
 }

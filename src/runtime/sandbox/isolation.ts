@@ -16,20 +16,20 @@ const run = promisify(execFile)
 
 export type RunnerIsolation = 'namespaces' | 'process'
 
-/** What all executors that need no container engine are told. */
+/** Options shared by the executors that need no container engine. */
 export interface SandboxedOptions {
   /** default: the strongest that this machine offers */
   readonly isolation?: RunnerIsolation
   /** tasks that run at the same time */
   readonly slots: number
-  /** those that the machine's owner lends at the moment: no more sandboxes wait for a task; default: all */
+  /** slots that the owner currently offers, which caps idle sandboxes; default: all */
   readonly lentSlots?: () => number
   /** scheduling priority of apps that start, 0 to 19; default 0 */
   readonly niceness?: () => number
   readonly log?: (message: string) => void
 }
 
-/** kept because a machine does not change while the node runs */
+/** Cached for the life of the process. */
 let probed: Promise<SandboxProblem | undefined> | undefined
 
 /** The strongest isolation on this machine: `namespaces` where bubblewrap works, `process` otherwise. */
@@ -49,7 +49,7 @@ async function probe(): Promise<SandboxProblem | undefined> {
   const child = spawn('bwrap', args, {
     stdio: ['ignore', 'ignore', 'pipe', 'ignore', 'pipe'],
     env: { PATH: process.env['PATH'] ?? '' },
-    // as for runners: an empty PATH names the current folder
+    // as for runners: an empty PATH entry means the current directory
     cwd: '/'
   })
   let stderr = ''
@@ -72,14 +72,14 @@ async function probe(): Promise<SandboxProblem | undefined> {
 const PROBE_MS = 30_000
 const FILTER = seccompFilter('runner')
 
-/** Gives a sandbox that is starting the filter of its system calls. */
+/** Sends the seccomp filter to a starting sandbox. */
 export function sendFilter(pipe: unknown): void {
   feed(pipe, FILTER)
 }
 
-/** Gives a sandbox that is starting what it reads on one of its descriptors. */
+/** Writes to one of a starting sandbox's descriptors and closes it. */
 export function feed(pipe: unknown, bytes: Uint8Array | undefined): void {
-  // a sandbox that has ended already says why in another way
+  // ignore EPIPE; the exit status reports the cause
   if (pipe instanceof Writable) pipe.on('error', () => undefined).end(bytes)
 }
 
@@ -89,12 +89,9 @@ export interface SandboxCommand {
   readonly args: readonly string[]
   /** the whole environment */
   readonly env: Readonly<Record<string, string>>
-  /**
-   * whether bubblewrap starts it: then descriptor 3 tells the runner's process id, as JSON `child-pid`, and 4 takes
-   * what `sendFilter` sends
-   */
+  /** true for bubblewrap, which reports the runner's `child-pid` as JSON on fd 3 and reads its filter from fd 4 */
   readonly inNamespaces: boolean
-  /** whether the system ends the runner when this process dies, even while it is stopped */
+  /** whether the kernel kills the runner, even a stopped one, when this process dies */
   readonly diesWithParent: boolean
   readonly loss?: Runtime['loss']
   /** scheduling priority of the next runner, 0 to 19; default 0 */
@@ -136,7 +133,7 @@ async function inNamespaces(
     args: [
       ...(await namespaceArgs()),
       ...binds,
-      // it is in memory, and files there belong to no process that is held to a limit
+      // the root is a tmpfs, whose files would count towards no memory limit
       ...['--remount-ro', '/'],
       '--info-fd',
       '3',
@@ -161,7 +158,7 @@ async function namespaceArgs(): Promise<readonly string[]> {
     '--as-pid-1',
     ...Object.entries(ENVIRONMENT).flatMap(([name, value]) => ['--setenv', name, value]),
     ...[...libraries, ...nodeScripts()].flatMap(path => ['--ro-bind', path, path]),
-    // outside, Node may find them by its own place, as that of conda does, or by the system's list of them
+    // on the host, Node may rely on a relative RPATH (as conda's does) or on ld.so.cache
     ...['--setenv', 'LD_LIBRARY_PATH', [...new Set(libraries.map(path => dirname(path)))].join(':')],
     '--ro-bind',
     process.execPath,
@@ -192,7 +189,7 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
 
 let launcher: Promise<boolean> | undefined
 
-/** A prefix that makes the kernel end a runner whose node died, even one in an endless loop. Linux only. */
+/** Command prefix that makes the kernel kill a runner, even a busy one, when its node dies. Linux only. */
 export async function diesWithParent(): Promise<readonly string[]> {
   if (process.platform !== 'linux') return []
   const prefix = ['setpriv', '--pdeathsig', 'KILL', '--no-new-privs']
@@ -218,7 +215,7 @@ function nodeFlags(readable: readonly string[]): string[] {
 
 let linked: Promise<readonly string[]> | undefined
 
-/** The shared libraries of this Node. With its scripts they are the only files of the system that a runner sees. */
+/** Node's shared libraries. These and its scripts are the only system files visible to a runner. */
 function nodeLibraries(): Promise<readonly string[]> {
   linked ??= run('ldd', [process.execPath]).then(
     ({ stdout }) => [...stdout.matchAll(/(?:=> |^\s+)(\/\S+) \(0x/gm)].map(match => match[1] ?? ''),
@@ -227,7 +224,7 @@ function nodeLibraries(): Promise<readonly string[]> {
   return linked
 }
 
-/** The Node of Debian and others has some of its own scripts in files, and does not start without them. */
+/** Some distributions, such as Debian, ship required Node builtins as external files. */
 function nodeScripts(): readonly string[] {
   const { defines = [] } = process.config.target_defaults as { defines?: readonly string[] }
   return defines.flatMap(text => /^NODE_SHARED_BUILTIN_\w+=(\/.+)/.exec(text)?.[1] ?? [])

@@ -5,9 +5,8 @@ import { promisify } from 'node:util'
 const run = promisify(execFile)
 
 /**
- * A prefix that starts Node without network, other programs, other processes, writing, and the files of this user's
- * home beside `readable`. It is empty where macOS refuses it: it stands behind Node's own permissions, and nothing
- * counts on it.
+ * A sandbox-exec prefix that denies network access, exec, fork, signals, writes, and reads in the home directory
+ * outside `readable`. Empty if macOS rejects it: it is only defense in depth behind Node's permission model.
  */
 export async function macSandbox(readable: readonly string[]): Promise<readonly string[]> {
   const prefix = ['sandbox-exec', '-p', profileFor(readable)]
@@ -17,7 +16,7 @@ export async function macSandbox(readable: readonly string[]): Promise<readonly 
   )
 }
 
-/** The last rule that fits counts. */
+/** The last matching rule wins. */
 function profileFor(readable: readonly string[]): string {
   const below = (paths: readonly string[]): string => paths.map(path => `(subpath ${JSON.stringify(path)})`).join(' ')
   return [

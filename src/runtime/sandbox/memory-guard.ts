@@ -1,10 +1,10 @@
 import { Worker } from 'node:worker_threads'
 
-/** The lines in the status of a process that count as its memory, see `RunnerProcess.residentBytes`. */
+/** The /proc status fields that count as memory; see `RunnerProcess.residentBytes`. */
 export const MEMORY_LINES = /\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g
 
 const LOOK_MS = 100
-/** The thread takes some 10 MiB, so it ends after this time without a runner, milliseconds. */
+/** Idle timeout of the thread, which takes about 10 MiB. */
 const IDLE_MS = 5000
 
 const PROGRAM = `
@@ -13,37 +13,37 @@ const { parentPort, workerData: lines } = require('node:worker_threads')
 let limits = new Map()
 parentPort.on('message', all => (limits = all))
 setInterval(() => {
-  for (const [pid, mostBytes] of limits) {
+  for (const [pid, maxBytes] of limits) {
     try {
       const sizes = [...readFileSync('/proc/' + pid + '/status', 'utf8').matchAll(lines)]
-      if (sizes.reduce((sum, [, kib]) => sum + kib * 1024, 0) > mostBytes) process.kill(pid, 'SIGSTOP')
+      if (sizes.reduce((sum, [, kib]) => sum + kib * 1024, 0) > maxBytes) process.kill(pid, 'SIGSTOP')
     } catch {
-      // it has ended
+      // the process has exited
     }
   }
 }, ${LOOK_MS})`
 
-/** bytes, by process */
+/** Byte limits by pid. */
 const limits = new Map<number, number>()
 let thread: Worker | undefined
 let idle: NodeJS.Timeout | undefined
 
 /**
- * Stops a process that has more memory than this, from a thread of its own: with the names of its results one app can
- * keep the node busy for seconds, in which another takes gigabytes. The node's own next look ends it, and says why.
- * @param mostBytes undefined once it has ended
+ * Sends SIGSTOP to a process that exceeds its memory limit; the node's next poll kills it and reports why. Runs in a
+ * thread, because one app's result names can block the event loop for seconds while another allocates gigabytes. Pass
+ * undefined once the process has exited.
  */
-export function guardMemory(pid: number, mostBytes: number | undefined): void {
-  if (process.platform !== 'linux' || limits.get(pid) === mostBytes) return
-  if (mostBytes === undefined) limits.delete(pid)
-  else limits.set(pid, mostBytes)
+export function guardMemory(pid: number, maxBytes: number | undefined): void {
+  if (process.platform !== 'linux' || limits.get(pid) === maxBytes) return
+  if (maxBytes === undefined) limits.delete(pid)
+  else limits.set(pid, maxBytes)
   clearTimeout(idle)
   if (limits.size > 0) thread ??= startThread()
   else idle = setTimeout(endThread, IDLE_MS).unref()
   thread?.postMessage(limits)
 }
 
-/** Where none can start, as without free descriptors, the node's own looks have to do until the next runner. */
+/** If this fails, for example with EMFILE, only the node's polling applies until the next runner starts. */
 function startThread(): Worker | undefined {
   try {
     const started = new Worker(PROGRAM, { eval: true, execArgv: [], workerData: MEMORY_LINES })

@@ -1,11 +1,11 @@
 import type { OutputFile, TaskIo } from '../../model/task.ts'
 
-/** With more than this in memory the sender is paused. */
+/** High-water mark for buffered bytes. */
 const PAUSE_BYTES = 4 * 1024 * 1024
-/** What a file takes there beside its bytes and its path: a million empty ones would wait at once. */
+/** Memory charged per file on top of content and path, so that a million empty files cannot queue up. */
 const FILE_BYTES = 1024
 
-/** Passes result files to the collector while their bytes still arrive, and pauses a sender that is faster than it. */
+/** Streams result files to the collector, with backpressure on the sender. */
 export class ResultStream {
   readonly #collect: TaskIo['collect']
   readonly #pause: () => void
@@ -26,7 +26,7 @@ export class ResultStream {
     return this.#isPaused
   }
 
-  /** bytes that the current file still lacks */
+  /** bytes of the current file not yet received */
   get missing(): number {
     return this.#current?.missing ?? 0
   }
@@ -59,7 +59,7 @@ export class ResultStream {
     this.#current?.fail(error)
   }
 
-  /** Resolves when every file was collected; the collector's own error, if any. */
+  /** Resolves once all files are collected, with the collector's error if any. */
   async finished(): Promise<unknown> {
     if (this.#chain !== undefined) await this.#chain
     return this.#error

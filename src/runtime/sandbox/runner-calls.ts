@@ -1,7 +1,7 @@
 /**
- * All system calls of a runner: what Node and its C library need. No control group counts what the kernel does and
- * keeps for a runner, so an app that has taken one over gets no timers, signals, sockets, locks or further processes.
- * Nor can it copy a descriptor, which would give it one more watch on a file for each copy.
+ * Syscall allowlist for runners: what Node and libc need. No cgroup accounts for a runner's kernel resources, so a
+ * compromised one gets no timers, signals, sockets, locks or new processes. It also cannot dup descriptors, since each
+ * copy would allow another watch on a file.
  */
 export const RUNNER_CALLS: readonly (readonly [name: string, x64: number, arm64?: number])[] = [
   ['access', 21],

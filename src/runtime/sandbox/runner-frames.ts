@@ -16,13 +16,13 @@ import { APP_DIR, taskLayout } from '../task-layout.ts'
 
 const KINDS: ReadonlySet<number> = new Set(Object.values(FRAME))
 
-/** A frame that a runner sends only when an app has taken it over. */
+/** A protocol violation, which means that the runner is compromised. */
 export class FrameError extends Error {}
 
-/** Cuts a runner's output into frames. Keeps one frame at most, and nothing of a frame whose head is out of bounds. */
+/** Splits a runner's output into frames. Validates each header first and buffers at most one frame. */
 export class FrameDecoder {
   readonly #queue = new ByteQueue()
-  /** of the frame whose payload is still coming */
+  /** header of the frame being received */
   #head: FrameHead | undefined
 
   /** @throws FrameError */
@@ -40,7 +40,7 @@ export class FrameDecoder {
 
 interface FrameHead {
   readonly kind: number
-  /** of the payload, bytes */
+  /** payload size in bytes */
   readonly length: number
 }
 
@@ -51,7 +51,7 @@ function parseHead(bytes: Buffer): FrameHead {
   return { kind, length }
 }
 
-/** The announcement of a result file. `inline` has its bytes when they are few. */
+/** Announces a result file. `inline` holds the content of a small one. */
 interface FileReport {
   readonly path: string
   readonly size: number
@@ -119,10 +119,9 @@ export interface TaskMessage {
 }
 
 /**
- * What a runner is told about a task, and the files it receives after that.
- *
- * @param withBundle false when the runner still has the bundle
- * @throws NS_E_PATH_UNSAFE for a path that leaves its folder
+ * Builds a task's header and the list of files that follow it.
+ * @param withBundle false if the runner already has the bundle
+ * @throws NS_E_PATH_UNSAFE on path traversal
  */
 export function taskMessage(task: Task, withBundle = true): TaskMessage {
   const { inputDir, outputDir, extraFolders, env } = taskLayout(task)

@@ -12,17 +12,17 @@ import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
 import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
 const STDERR_CHARS = 8 * 1024
-/** Only an app that has taken its runner over writes more there, to keep this process busy. */
+/** Only a compromised runner, flooding the node, writes more. */
 const MOST_STDERR_CHARS = 1024 * 1024
 const READ_BYTES = 256 * 1024
-/** Node has some 20 and 11. With many an app could have the kernel work on watches, where nothing can end it. */
+/** Node uses about 20 and 11. With many more, an app could cause unkillable kernel work on file watches. */
 const [MOST_DESCRIPTORS, MOST_THREADS] = [64, 64]
 const FAIL_WITH = ['/bin/sh', '-c', 'echo "$0" >&2; exit 1']
 
 export interface RunnerExit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
-  /** the end of what the process itself wrote there, never the app */
+  /** tail of the runner's own stderr, not the app's */
   readonly stderr: string
 }
 
@@ -32,7 +32,7 @@ interface RunnerEvents {
   onExit: (exit: RunnerExit) => void
 }
 
-/** A child process in its sandbox, with the pipes to it. */
+/** A sandboxed child process and its pipes. */
 export class RunnerProcess {
   readonly #child: ChildProcess
   readonly #stdin: Writable
@@ -49,7 +49,7 @@ export class RunnerProcess {
   #frozen = false
   #protocolError: string | undefined
   #sending: Promise<void> | undefined
-  /** what the system told during one read of frames: all tasks that end in these had ended before */
+  /** /proc cache for one batch of frames; valid because every task that the batch completes has already ended */
   #procFiles: Map<string, string> | undefined
   /** resolves once the process and its descriptors are gone */
   readonly exited: Promise<RunnerExit>
@@ -61,12 +61,12 @@ export class RunnerProcess {
     const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
     const limits = command.inNamespaces ? `${GIVE_WAY}; ulimit -n ${MOST_DESCRIPTORS}` : GIVE_WAY
     const loss = command.loss?.()
-    // so it ends like any other that cannot start
+    // report it like any other startup failure
     const words = loss === undefined ? [command.file, ...command.args] : [...FAIL_WITH, loss]
     const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', ...words]
     const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
     this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
-    // without free descriptors there is no process and there are no pipes; `error` follows
+    // on EMFILE there is no process or pipe, and `error` follows
     const pipes = (this.#child.stdio as ChildProcess['stdio'] | undefined) ?? []
     let chars = 0
     const keep = (text: string): void => {
@@ -95,22 +95,22 @@ export class RunnerProcess {
     this.#inNamespaces = command.inNamespaces
     this.#diesWithParent = command.diesWithParent
     this.#pid = command.inNamespaces ? undefined : this.#child.pid
-    // early: threads inherit it only when they start later
+    // early, because only threads started later inherit the priority
     stepBack(this.#child.pid, this.#niceness)
     if (infoPipe !== null && infoPipe !== undefined) this.#readPid(infoPipe as Readable)
     sendFilter(filterPipe)
     this.#stdin.on('error', () => {
-      /* the exit of the process says more */
+      /** the exit status reports the cause */
     })
     ;(stderr as Readable | undefined)?.setEncoding('utf8').on('data', keep)
     this.#readFrames()
   }
 
   /**
-   * Sends a task, after those of earlier calls. Returns undefined when all of it is in the pipe already. Rejects when
-   * an input cannot be read from this machine; the runner must be killed then.
+   * Queues a task. Returns undefined if it was written synchronously. Rejects if an input is unreadable; the caller
+   * must then kill the runner.
    *
-   * It waits for nothing after the last byte that the header announces: the app begins with that, its clock only here.
+   * Must not await anything after the last byte: the app starts then, but its timer only when this resolves.
    */
   send({ header, contents }: TaskMessage): Promise<void> | undefined {
     const head = Buffer.from(JSON.stringify(header))
@@ -154,12 +154,12 @@ export class RunnerProcess {
     this.#stdout.resume()
   }
 
-  /** Ends the process at once. Frames that it sent before are dropped. */
+  /** Kills the process and drops its unread frames. */
   kill(): void {
     if (this.#killed) return
     this.#killed = true
     if (!this.#inNamespaces) this.#child.kill('SIGKILL')
-    // once it has ended by itself, its ids may be those of other processes
+    // after it exits, its pids may be reused
     else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#endSandbox()
     this.#stdin.destroy()
     this.#stdout.resume()
@@ -186,34 +186,32 @@ export class RunnerProcess {
   }
 
   /**
-   * Resident memory, with what was swapped out, and the kernel's tables of it: an app can have those grow without end
-   * by reading memory that it never wrote. Undefined where the system does not tell.
-   *
-   * It ends a runner whose memory cannot be told: one with many threads, or without its first one.
+   * RSS plus swap plus page tables, which an app can grow without bound by reading untouched memory. Undefined without
+   * /proc. Kills a runner that cannot be measured because it has too many threads or no main thread.
    */
   residentBytes(): number | undefined {
     const status = this.#proc('status')
     if (status === undefined) return undefined
     const sizes = [...status.matchAll(MEMORY_LINES)]
     const threads = Number(/\nThreads:\s+(\d+)/.exec(status)?.[1])
-    // not `kill`: one that is just ending looks the same, and its last frames count
+    // not `kill`: a normally exiting runner looks the same, and its last frames must be read
     if (threads > (sizes.length === 0 ? 1 : MOST_THREADS)) this.#signal('SIGKILL')
     return sizes.reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
   }
 
-  /** Has it stopped beyond this much memory, also while this process is busy; but not where `freeze` would not. */
+  /** Stops the runner above this limit even while the event loop is blocked. Applies only if `freeze` is supported. */
   holdTo(bytes: number): void {
     this.#mostBytes = bytes
     if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
   }
 
-  /** Processor time so far; undefined where the system does not tell. */
+  /** Cumulative CPU time; undefined without /proc. */
   cpuMs(): number | undefined {
     const stat = this.#proc('stat')
     return stat === undefined ? undefined : cpuMsOf(stat)
   }
 
-  /** Processor time since this was last asked, or since the runner's start. */
+  /** CPU time since the previous call, or since the start. */
   newCpuMs(): number {
     const before = this.#toldCpuMs
     this.#toldCpuMs = this.cpuMs() ?? before
@@ -221,8 +219,8 @@ export class RunnerProcess {
   }
 
   /**
-   * Bubblewrap ends by itself once it has seen the end of the runner. Only so does the kernel add the runner's time to
-   * that of this node, which would else take it for the load of other programs, and pause.
+   * Kills the runner and lets bubblewrap reap it. Only then is its CPU time credited to this node, which would
+   * otherwise mistake it for foreign load and pause.
    */
   #endSandbox(): void {
     if (!this.#signal('SIGKILL')) endSandbox(this.#child.pid)
@@ -271,12 +269,12 @@ export class RunnerProcess {
         if (match === null || this.#pid !== undefined) return
         this.#pid = Number(match[1])
         stepBack(this.#pid, this.#niceness)
-        // a node that was busy may read first that the runner is ready
+        // a busy node may receive `ready` before the pid
         if (this.#mostBytes !== undefined) this.holdTo(this.#mostBytes)
       })
   }
 
-  /** No task waits for the rest of its input then, so no slot would bound how many are read for nothing at once. */
+  /** Stop reading inputs then: their task has released its slot, so nothing would bound the wasted reads. */
   get #readsNoMore(): boolean {
     return this.#killed || this.#stdin.destroyed
   }
@@ -291,7 +289,7 @@ export class RunnerProcess {
         left -= bytesRead
       }
     } finally {
-      // see `send`; it was only read, so nothing is lost where this fails
+      // not awaited (see `send`); a failed close of a read-only file is harmless
       file.close().catch(() => undefined)
     }
   }
@@ -309,12 +307,11 @@ export class RunnerProcess {
   }
 }
 
-/** A runner that is not ready for tasks within this time is killed, milliseconds. */
 const START_MS = 120_000
 
 /**
- * Starts a runner and resolves when it is ready for a task. Rejects when it ends before that.
- * @param onSpawn gets the process as soon as there is one
+ * Starts a runner and resolves when it is ready. Rejects if it exits first.
+ * @param onSpawn called as soon as the process is spawned
  */
 export async function startRunner(
   command: SandboxCommand,

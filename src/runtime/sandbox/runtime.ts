@@ -12,21 +12,21 @@ export type RunnerKind = 'python-runner' | 'wasm-runner'
 
 /** The programs that run inside a sandbox. */
 export interface Runtime {
-  /** common parent folder of all the paths below */
+  /** common ancestor of the paths below */
   readonly base: string
   readonly folders: readonly string[]
   readonly entry: string
   /** the package.json that says the built files are ES modules */
   readonly manifest: string
-  /** why it must not start any more: with programs and links of another user, it would show them any file */
+  /** why the copy is no longer safe to run: another user's programs and symlinks could expose any file */
   readonly loss?: () => string | undefined
 }
 
 const kept = new Map<RunnerKind, Promise<Runtime>>()
 
 /**
- * The programs of a runner, in a copy that stays as it is while this process lives. An upgrade replaces the files of
- * the package below a running node, which starts its sandboxes one by one.
+ * Returns a pinned copy of a runner's files, because an upgrade replaces the package under a running node that still
+ * starts sandboxes.
  */
 export async function runtimeOf(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
   const known = kept.get(kind) ?? keepRuntime(kind, log)
@@ -37,7 +37,7 @@ export async function runtimeOf(kind: RunnerKind, log: (message: string) => void
   })
 }
 
-/** Copies all runners now. A node that outlives an upgrade would find other files at its first task. */
+/** Pins all runners now, in case the package is upgraded before the first task. */
 export async function pinRuntimes(log: (message: string) => void): Promise<void> {
   for (const kind of ['wasm-runner', 'python-runner'] as const) await runtimeOf(kind, log)
 }
@@ -58,7 +58,7 @@ async function keepRuntime(kind: RunnerKind, log: (message: string) => void): Pr
   }
 }
 
-/** A folder of the package, and its place in the copy. */
+/** A package directory and its path in the copy. */
 interface Part {
   readonly from: string
   readonly to: string
@@ -89,10 +89,9 @@ function installedRuntime(kind: RunnerKind, parts: readonly Part[]): Runtime {
 }
 
 const PREFIX = 'runtime-'
-/** What no runner reads. */
 const UNNEEDED = /\.(map|html|md|d\.ts)$/
 
-/** Several processes may do this at once. A copy that is damaged is replaced. */
+/** Safe across concurrent processes. Replaces a corrupt copy. */
 async function copyOnce(parts: readonly Part[], folder: string): Promise<void> {
   const copied = parts.map(({ to }) => ({ from: join(folder, to), to }))
   const isWhole = async (): Promise<boolean> =>
@@ -127,7 +126,7 @@ async function hashOf(parts: readonly Part[]): Promise<string> {
 }
 
 const DAY_MS = 86_400_000
-/** Copies that no process used for this long are removed, days. */
+/** Copies unused for this long are removed. */
 const UNUSED_DAYS = 30
 
 /** Marks a copy as used, now and every day. */

@@ -1,6 +1,6 @@
 import { type Condition, EPERM, FORBIDDEN_NAMES, is, REFUSALS } from './seccomp.ts'
 
-/** The calls of Linux 6.12 that are neither forbidden nor refused, without `clone3`. Engines skip unknown names. */
+/** All unrestricted syscalls of Linux 6.12, except `clone3`. Engines skip unknown names. */
 const ALLOWED = `
   accept accept4 access alarm arch_prctl bind brk cachestat capget capset chdir chmod chown clock_getres clock_gettime
   clock_nanosleep close close_range connect copy_file_range creat dup dup2 dup3 epoll_create epoll_create1 epoll_ctl
@@ -32,15 +32,15 @@ const ALLOWED = `
   .trim()
   .split(/\s+/)
 
-/** What older versions of gVisor call two of them. */
+/** Alternative names used by older gVisor versions. */
 const GVISOR_NAMES = ['fstatat', 'pselect']
 
 /**
- * The filter for programs as engines read it. Their own ones let apps take the whole disk at once, and Podman's also
- * make user namespaces, and with them reach parts of the kernel that are closed to them otherwise.
+ * The program filter as an OCI seccomp profile. The engines' defaults let apps allocate the whole disk at once, and
+ * Podman's also allows user namespaces, which widen the kernel attack surface.
  *
- * It names all that is allowed, as an engine cannot refuse a call that is newer than itself. Such calls are new ways to
- * what is refused: with `file_setattr` an app has XFS take gigabytes for each byte that it writes.
+ * It is an allowlist because an engine cannot deny syscalls newer than itself, and those can bypass restrictions: with
+ * `file_setattr`, an app can make XFS allocate gigabytes per byte written.
  */
 export function seccompProfile(): string {
   const rule = (names: readonly string[], when: readonly Condition[], errno?: number): object => ({
@@ -50,7 +50,7 @@ export function seccompProfile(): string {
   })
   const partly = [...new Set(REFUSALS.map(([[name]]) => name))]
   return JSON.stringify({
-    // with no tracer a call counts as missing, also in gVisor: that makes EPERM of each error, at which glibc gives up
+    // TRACE without a tracer gives ENOSYS even in gVisor, which turns ERRNO into EPERM and breaks glibc's fallbacks
     defaultAction: 'SCMP_ACT_TRACE',
     syscalls: [
       rule(FORBIDDEN_NAMES, [], EPERM),
@@ -69,7 +69,7 @@ function comparisonOf(condition: Condition): object {
     : { index: condition.at, value: condition.bits, valueTwo: condition.are, op: 'SCMP_CMP_MASKED_EQ' }
 }
 
-/** Of the arguments of a call, written one after the other: these bits have a value. */
+/** A mask and value over a syscall's concatenated arguments. */
 interface Pattern {
   readonly bits: bigint
   readonly are: bigint
@@ -79,12 +79,12 @@ const ANY: Pattern = { bits: 0n, are: 0n }
 const ARGUMENTS = [0, 1, 2, 3, 4, 5]
 const ARGUMENT_BITS = 32
 const ALL_BITS = 2 ** ARGUMENT_BITS - 1
-/** Of options of sockets: those of IP, the socket, TCP, UDP, IPv6, ICMPv6, raw sockets and netlink. */
+/** Socket option levels: IP, socket, TCP, UDP, IPv6, ICMPv6, raw and netlink. */
 const LEVELS = [0, 1, 6, 17, 41, 58, 255, 270]
-/** Linux gives no other cases of these calls a meaning for the sockets and files of an app, so none needs a rule. */
+/** Argument ranges that are meaningful for an app's sockets and files. Other values need no allow rule. */
 const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
   fcntl: [[is(1, 0, ALL_BITS - 63)], [is(1, 1024, ALL_BITS - 31)]],
-  // the rules for these also fit the three options whose numbers spell a name
+  // the resulting rules also match the three options with ASCII magic numbers
   prctl: [[is(0, 0, ALL_BITS - 127)]],
   prlimit64: [[is(1, 0, ALL_BITS - 15)]],
   setrlimit: [[is(0, 0, ALL_BITS - 15)]],
@@ -92,8 +92,8 @@ const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
 }
 
 /**
- * The cases of a call that no refusal has: rules have no order and no "else". They are few, as an engine translates
- * them again for each container, and 160 made its start a fifth longer.
+ * Computes the complement of a syscall's deny rules, since profile rules are unordered and have no "else". Minimizes
+ * the count: engines recompile rules per container, and 160 of them slowed startup by 20 %.
  */
 function unrefused(name: string): readonly (readonly Condition[])[] {
   const refused = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
@@ -113,8 +113,8 @@ function unrefused(name: string): readonly (readonly Condition[])[] {
 }
 
 /**
- * It asks as little of its last argument as the holes allow. Engines make a tree of the rules, so two that go on to
- * another argument must be the same or have no case in common.
+ * Relaxes the mask of the last constrained argument as far as the denied patterns allow. Engines build a decision
+ * tree, so conditions on earlier arguments must stay identical or disjoint.
  */
 function widened({ bits, are }: Pattern, holes: readonly Pattern[]): Pattern {
   for (const at of ARGUMENTS.toReversed()) {
@@ -143,10 +143,10 @@ function shiftOf(at: number): bigint {
   return BigInt((ARGUMENTS.length - 1 - at) * ARGUMENT_BITS)
 }
 
-/** One of them fits where all conditions hold. */
+/** Converts a conjunction of conditions to a union of patterns. */
 function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[] {
   if (first === undefined) return [ANY]
-  // one bit stands for a whole address
+  // a pointer is modelled as one bit: null or not
   if ('isGiven' in first) return patternsOf([is(first.at, Number(first.isGiven), 1), ...others])
   const own =
     'above' in first
@@ -158,7 +158,7 @@ function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[
   )
 }
 
-/** What is left of a pattern: a piece for each bit that can be the first in which arguments differ from the hole. */
+/** Pattern subtraction: one piece for each bit that can be the first to differ from `hole`. */
 function without(pattern: Pattern, hole: Pattern): Pattern[] {
   if (!overlap(pattern, hole)) return [pattern]
   const pieces: Pattern[] = []

@@ -3,8 +3,8 @@ import { RUNNER_CALLS } from './runner-calls.ts'
 type SystemCall = readonly [name: string, x64: number, arm64: number]
 
 /**
- * No program may call it for the first process of its sandbox. That one is bubblewrap's and takes all others with it
- * when the task or the node ends: an app that wrote to its memory could have it stay.
+ * Denied for PID 1, bubblewrap's init, whose exit kills the sandbox. An app that patched its memory could outlive its
+ * task or node.
  */
 const WRITE_MEMORY: SystemCall = ['process_vm_writev', 311, 271]
 const FIRST_PROCESS = 1
@@ -17,7 +17,7 @@ const MAP: SystemCall = ['mmap', 9, 222]
 const FCNTL: SystemCall = ['fcntl', 72, 25]
 const IOCTL: SystemCall = ['ioctl', 16, 29]
 
-/** They control other processes, or lead to parts of the kernel in which most holes were found. No app needs them. */
+/** Syscalls that control other processes or reach vulnerability-prone parts of the kernel. No app needs them. */
 const FORBIDDEN: readonly SystemCall[] = [
   ['acct', 163, 89],
   ['add_key', 248, 217],
@@ -70,21 +70,18 @@ const FORBIDDEN: readonly SystemCall[] = [
   ['vhangup', 153, 58]
 ]
 
-/** Only x64 has these; there they lead to ports of devices. */
+/** I/O port access, which exists only on x64. */
 const FORBIDDEN_X64 = { ioperm: 173, iopl: 172 } as const
 
 export const FORBIDDEN_NAMES: readonly string[] = [...FORBIDDEN.map(([name]) => name), ...Object.keys(FORBIDDEN_X64)]
 
-/**
- * It takes all room of a disk in an instant, whatever size a file may have, so no watch could end the app in time.
- * Programs write instead where a file system has no such call.
- */
+/** Can fill a disk instantly despite RLIMIT_FSIZE, faster than polling can react. Programs fall back to writing. */
 const FALLOCATE: SystemCall = ['fallocate', 285, 47]
 
 /**
- * While they wait for data they keep a pipe locked, and all who use its other end wait too. With its output an app
- * could so keep Docker from telling that it has started, and run without any watch. Programs read and write instead.
- * A pipe also holds the pages of files that they put into it in memory, and those of an image count for its node.
+ * These hold a pipe's lock while blocked, stalling its other end. An app could thus keep Docker from reporting its
+ * start and run unsupervised. They also pin file pages in the pipe, and image pages are charged to the node. Programs
+ * fall back to read and write.
  */
 const LOCKING: readonly SystemCall[] = [
   ['sendfile', 40, 71],
@@ -93,8 +90,8 @@ const LOCKING: readonly SystemCall[] = [
 ]
 
 /**
- * They hold files in memory, and those of an image count for others. A rootless Podman may drop the limit for that
- * without a word. They are said to be done, as some libraries give up without them.
+ * These pin file pages, which for an image are charged to others, and rootless Podman may silently drop
+ * RLIMIT_MEMLOCK. They fake success, because some libraries abort otherwise.
  */
 const HOLDING: readonly SystemCall[] = [
   ['mlock', 149, 228],
@@ -104,28 +101,27 @@ const HOLDING: readonly SystemCall[] = [
 const MAP_LOCKED = 0x2000
 
 /**
- * They take what the machine has once for all programs, and no control group counts: the table for asynchronous reads,
- * without which some databases do not start, and secret memory, with which it cannot hibernate. They count as missing.
+ * These consume global resources that no cgroup accounts for: AIO contexts, which some databases need to start, and
+ * secret memory, which blocks hibernation. They return ENOSYS.
  */
 const OF_THE_MACHINE: readonly SystemCall[] = [
   ['io_setup', 206, 0],
   ['memfd_secret', 447, 447]
 ]
-/** Huge pages are set aside for virtual machines and databases. Programs do without where there are none. */
+/** Huge pages are reserved for VMs and databases. Programs fall back to normal pages. */
 const [MAP_HUGETLB, MFD_HUGETLB] = [0x40000, 4]
 
 /**
- * An app has no filters of its own, as on a kernel without them. The machine has one room for the code of all filters,
- * and where that is full no sandbox starts, nor a login by SSH. One for system calls can also write each call to the
- * machine's log, and by a listener let all pass that count as missing in `seccompProfile`.
+ * Apps cannot install BPF filters. JIT memory is global, and exhausting it blocks new sandboxes and SSH logins. A
+ * seccomp filter could also flood the system log, or use a listener to allow what `seccompProfile` denies by default.
  */
 const SET_SECCOMP = 22
-/** Those of sockets are 26 and 51. The option beside each is of no use without them, and pairs take fewer rules. */
+/** Socket filter options 26 and 51. Their neighbours 27 and 50 are useless without them, and masks save rules. */
 const FILTER_OPTIONS = [26, 50].map(name => is(2, name, 0xffffffff - 1))
 
 /**
- * A thread that steps back behind the others of its app may not run for minutes, while it has the journal of a disk
- * open: all who write there wait for it. They are said to be done too.
+ * Priority inversion: a deprioritized thread can starve for minutes while holding a file system's journal, blocking
+ * all writers. These fake success too.
  */
 const STEPPING_BACK: readonly SystemCall[] = [
   ['ioprio_set', 251, 30],
@@ -134,59 +130,58 @@ const STEPPING_BACK: readonly SystemCall[] = [
   ['setpriority', 141, 140]
 ]
 
-/** An app keeps its `DUMP_BYTES`. The limit is said to be set, as programs with secrets give up otherwise. */
+/** Apps cannot change `DUMP_BYTES`. Fakes success, because programs that handle secrets abort otherwise. */
 const RLIMIT_CORE = 4
 
 /**
- * Kinds of `ioctl` that file systems answer. Some take room as `fallocate` does, and with those of Btrfs an app could
- * copy everything into its folder that is on the same disk.
+ * File system `ioctl` types. Some allocate like `fallocate`, and Btrfs's would let an app copy anything on the same
+ * disk into its directory.
  */
 const FILE_SYSTEM_REQUESTS = { xfs: 0x5800, ext: 0x6600, btrfs: 0x9400 } as const
 const REQUEST_KIND = 0xff00
 
 /**
- * Requests of `fcntl`. While an app has a lease on a file, each program that opens it waits for up to 45 seconds. The
- * kernel gives one to programs of the file's owner, even where they may only read, as apps may their input and image.
- * Since Linux 6.19 a delegation does the same, also to those who link or remove the file.
+ * `fcntl` commands. A file lease blocks other openers for up to 45 s, and the file's owner can take one even with
+ * read-only access, as apps have to their input and image. Delegations (Linux 6.19) also block link and unlink.
  */
 const LEASES = { lease: 1024, delegation: 1040 } as const
 
 /**
- * Options of sockets, by level and number. With these the kernel keeps a closed socket and all that waits in it for as
- * long as an app likes. One that lingers keeps more: the kernel closes what is left in sockets in one line for the
- * whole machine. They are said to be set, as some libraries give up without them.
+ * Socket options, as level and number, that keep a closed socket and its buffers alive indefinitely. Lingering also
+ * stalls the kernel's global queue for closing in-flight descriptors. They fake success, because some libraries abort
+ * otherwise.
  */
 const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
 /**
- * Programs would rely on these, so they count as missing. The closing of a socket with the kernel's TLS can wait, and
- * what is sent without a copy stays in memory as if it were locked. What is reserved the TCP of the machine lacks.
+ * Reported as unsupported, because programs would rely on a faked success. Closing a kTLS socket can block, zero-copy
+ * sends pin memory, and reservations drain the host's TCP memory.
  */
 const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60], reserve: [1, 73] } as const
 
 /**
- * Apps have local sockets (1), netlink (16), and of the internet (2 and 10) TCP, UDP and ICMP. No network namespace
- * holds some of the other families, such as that to the machine around a virtual one. Closed sockets of SCTP can keep
- * each other, and the closing of those of TIPC waits.
+ * Allowed: AF_UNIX (1), AF_NETLINK (16), and TCP, UDP and ICMP over AF_INET (2) and AF_INET6 (10). Some other
+ * families, such as vsock, ignore network namespaces. Closed SCTP sockets can keep each other alive, and closing a
+ * TIPC socket blocks.
  */
 const [LOCAL, LAST_FAMILY] = [1, 16]
 const INTERNET = is(0, 2, 0xffffffff - 8)
-/** All others below the last, each as a number and bits that may be added to it: engines pay for each rule. */
+/** The remaining families below 16, as a value and wildcard bits, to minimize the number of rules. */
 const OTHER_FAMILIES = [
   [0, 4 | 8],
   [3, 4 | 8],
   [4, 1 | 2 | 8],
   [8, 1 | 4]
 ] as const
-/** That of ICMP is 58. Up to this one there is no other, and one rule of an engine can name them all. */
+/** ICMPv6 is 58. No other protocol is available up to 63, and one masked rule covers that range. */
 const LAST_PROTOCOL = 63
-/** Kinds of sockets by which these protocols are had without their number. */
+/** Socket types that select these protocols implicitly. */
 const OTHER_KINDS = { sctp: 5, dccp: 6 } as const
 const SOCKET_KIND = 0xf
 
 interface Architecture {
-  /** the kernel's number for it */
+  /** AUDIT_ARCH value */
   readonly audit: number
-  /** where a `SystemCall` has its number */
+  /** index of its syscall number in a `SystemCall` */
   readonly place: 1 | 2
   readonly forbidden: readonly number[]
 }
@@ -203,14 +198,14 @@ const ARCHITECTURES: Readonly<Partial<Record<NodeJS.Architecture, Architecture>>
 const CLONE3 = 435
 const CLONE_NEWUSER = 0x10000000
 
-/** Instructions of classic BPF. */
+/** Classic BPF opcodes. */
 const LOAD = 0x20
 const AND = 0x54
 const IF_EQUAL = 0x15
 const IF_ABOVE = 0x25
 const IF_AT_LEAST = 0x35
 const RETURN = 0x06
-/** Offsets in what the kernel shows of a system call. */
+/** Offsets in `struct seccomp_data`. */
 const NUMBER = 0
 const ARCHITECTURE = 4
 const FIRST_ARGUMENT = 16
@@ -226,20 +221,20 @@ const ENOSYS = 38
 const ENOPROTOOPT = 92
 const EOPNOTSUPP = 95
 
-/** Calls that are newer than these lists count as missing; see `seccompProfile` for engines. */
+/** Syscalls from this number up postdate these lists and return ENOSYS. For engines, see `seccompProfile`. */
 const NEWEST = 463
 
-/** Of an argument, by its place: these of its bits have a value, it is above one, or it is an address or none. */
+/** A test on one argument: masked equality, greater than, or pointer nullness. */
 export type Condition = { readonly at: number } & (
   | { readonly bits: number; readonly are: number }
   | { readonly above: number }
   | { readonly isGiven: boolean }
 )
 
-/** A call is not made, and gets this answer, where all conditions hold. */
+/** If all conditions hold, the syscall is skipped and returns this errno. */
 type Refusal = readonly [call: SystemCall, errno: number, ...when: Condition[]]
 
-/** The kernel reads half of most arguments. A filter that compares all of one would let any other half pass. */
+/** Compares the low 32 bits. The kernel ignores the rest of most arguments, so a 64-bit test could be bypassed. */
 export function is(at: number, are: number, bits = 0xffffffff): Condition {
   return { at, bits, are }
 }
@@ -254,12 +249,12 @@ function refuseSockets(): Refusal[] {
     ...OTHER_FAMILIES.map(([are, free]): Refusal => [SOCKET, EPERM, is(0, are, 0xffffffff - free)]),
     [SOCKET, EPERM, { at: 2, above: LAST_PROTOCOL }],
     ...Object.values(OTHER_KINDS).map((kind): Refusal => [SOCKET, EPERM, INTERNET, is(1, kind, SOCKET_KIND)]),
-    // only local ones come in pairs
+    // AF_UNIX only
     [['socketpair', 53, 199], EPERM, { at: 0, above: LOCAL }]
   ]
 }
 
-/** For all sandboxes, whatever starts them. */
+/** Applied to every sandbox, with or without an engine. */
 export const REFUSALS: readonly Refusal[] = [
   [FALLOCATE, EOPNOTSUPP],
   ...LOCKING.map((call): Refusal => [call, EINVAL]),
@@ -284,27 +279,26 @@ const [CLONE_FILES, CLONE_THREAD] = [0x400, 0x10000]
 const SHARED_WITHOUT_FILE = 0x21
 const HUGE_ADVICE = { hugePage: 14, collapse: 25 } as const
 const [F_DUPFD, F_SETFL] = [0, 4]
-/** Kinds of `ioctl` that any socket answers. */
+/** `ioctl` types that work on any socket. */
 const NETWORK_REQUESTS = { devices: 0x8900, wireless: 0x8b00 } as const
 
 const RUNNER_REFUSALS: readonly Refusal[] = [
-  // it is one process, whose memory is measured, and has one table of descriptors
+  // a runner must stay one measurable process with one descriptor table
   ...[CLONE_THREAD, CLONE_FILES].map((flag): Refusal => [CLONE, EPERM, is(0, 0, flag)]),
-  // such memory stays when the process gives its pages back, and then nothing shows it
+  // shared anonymous memory persists invisibly after the process drops its pages
   [MAP, EPERM, is(3, SHARED_WITHOUT_FILE, SHARED_WITHOUT_FILE)],
-  // and so does a huge page of which it keeps a small part, until the machine's memory runs out
+  // so does a partly unmapped huge page, until there is memory pressure
   ...Object.values(HUGE_ADVICE).map((advice): Refusal => [['madvise', 28, 233], EINVAL, is(2, advice)]),
   [FCNTL, EINVAL, is(1, F_DUPFD)],
   [FCNTL, EINVAL, { at: 1, above: F_SETFL }],
-  // its pipes are sockets of its node, which tell the addresses of the machine
+  // its stdio pipes are host sockets, which would leak the machine's addresses
   ...Object.values(NETWORK_REQUESTS).map((kind): Refusal => [IOCTL, EPERM, is(1, kind, REQUEST_KIND)])
 ]
 
 /**
- * The filter of a sandbox's system calls, as the kernel takes it; undefined for other processors. Forbidden calls fail.
- * Programs are those of the machine and of containers; runners are what is started for Python and WebAssembly.
- * `clone3`, whose flags a filter cannot read, counts as missing: programs then use `clone`, which may not make a user
- * namespace.
+ * Compiles a seccomp BPF filter; undefined on unsupported architectures. `program` is for host and container apps,
+ * `runner` for Python and WebAssembly. A filter cannot inspect `clone3`'s flags, so it returns ENOSYS and callers fall
+ * back to `clone`, where CLONE_NEWUSER is denied.
  */
 export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architecture = process.arch): Buffer | undefined {
   const known = ARCHITECTURES[arch]
@@ -336,17 +330,17 @@ function instructionsOf([call, errno, ...when]: Refusal, { place }: Architecture
   return [[LOAD, 0, 0, NUMBER], [IF_EQUAL, 0, rest.length, call[place]], ...rest]
 }
 
-/** @param skip instructions after it that are left out where the condition does not hold */
+/** @param skip number of following instructions to skip if the condition is false */
 function testOf(condition: Condition, skip: number): Instruction[] {
   const load = (half: 0 | 1): Instruction => [LOAD, 0, 0, FIRST_ARGUMENT + (condition.at + half / 2) * ARGUMENT_BYTES]
   if ('above' in condition) return [load(0), [IF_ABOVE, 0, skip, condition.above]]
   if ('bits' in condition) return [load(0), [AND, 0, 0, condition.bits], [IF_EQUAL, 0, skip, condition.are]]
   const [ifGiven, ifNone] = condition.isGiven ? [0, skip] : [skip, 0]
-  // of an address the kernel reads both halves
+  // a pointer uses all 64 bits
   return [load(0), [IF_ABOVE, 2 + ifGiven, 0, 0], load(1), [IF_ABOVE, ifGiven, ifNone, 0]]
 }
 
-/** `ifTrue` and `ifFalse` say how many of the next instructions are left out. */
+/** `ifTrue` and `ifFalse` are relative jump offsets. */
 type Instruction = readonly [code: number, ifTrue: number, ifFalse: number, value: number]
 
 function encode(program: readonly Instruction[]): Buffer {

@@ -23,12 +23,12 @@ import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-fra
 import type { RunnerExit, RunnerProcess } from './runner-process.ts'
 import { withNetworkHint } from '../network-hint.ts'
 
-/** How often a runner's memory and processor time are measured, milliseconds. */
+/** Sampling interval for a runner's memory and CPU time. */
 const WATCH_MS = 100
 
 /**
- * One task on one runner. It enforces the task's limits, checks what the runner sends, and turns the end into an
- * outcome. After a failure that leaves the runner in doubt, the runner is killed and `outcome` waits for its end.
+ * One task on one runner: enforces limits, validates frames and produces the outcome. If a failure leaves the runner's
+ * state uncertain, it is killed and `outcome` waits for its exit.
  */
 export class TaskSession {
   readonly task: Task
@@ -93,14 +93,14 @@ export class TaskSession {
     return this.#files > 0
   }
 
-  /** Sends the task to the runner and calls `onSent` when all of it is there. An input that cannot be read ends it. */
+  /** Sends the task and calls `onSent` once it is fully written. An unreadable input fails the task. */
   send(message: TaskMessage, onSent: () => void): void {
     const sent = this.#runner.send(message)
     if (sent === undefined) onSent()
     else sent.then(onSent, (error: unknown) => this.fail(inputFailure(errorMessage(error))))
   }
 
-  /** To be called when the runner begins with the task: its time runs from now on, until its last frame. */
+  /** Starts the task's timer, which runs until its last frame. Call when the runner begins the task. */
   start(): void {
     if (this.#ended || this.#isStarted) return
     this.#isStarted = true
@@ -108,7 +108,7 @@ export class TaskSession {
     this.watch()
   }
 
-  /** From now on the runner rests with this task, and its memory counts for it. `start` does this at the latest. */
+  /** Applies this task's gate and memory limit to the runner. Implied by `start`. */
   watch(): void {
     if (this.#ended || this.#watch !== undefined) return
     this.#runner.holdTo(this.#mostBytes)
@@ -148,7 +148,7 @@ export class TaskSession {
     }
   }
 
-  /** Ends the task and kills its runner; `outcome` resolves when the runner is gone. */
+  /** Fails the task and kills its runner; `outcome` resolves after the exit. */
   fail(failure: Failure): void {
     if (this.#failure !== undefined || this.#ended) return
     this.#failure = failure
@@ -159,14 +159,13 @@ export class TaskSession {
     this.#runner.kill()
   }
 
-  /** For a task that goes to another runner: `outcome` never resolves. */
+  /** Detaches a task that moves to another runner. `outcome` never resolves. */
   abandon(): void {
     this.#ended = true
     this.#stopClocks()
     this.#io.signal.removeEventListener('abort', this.#onAbort)
   }
 
-  /** To be called when the runner is gone. */
   onExit(exit: RunnerExit): void {
     if (this.#report === undefined) this.#failure ??= crashFailure(exit, this.task.limits)
     void this.#end()
@@ -204,7 +203,7 @@ export class TaskSession {
   #done(report: DoneReport): void {
     this.#stopClocks()
     this.#tellCpu()
-    // now and not later, when its next task may have stopped it
+    // thaw now, before the next task can freeze the runner
     this.#runner.thaw()
     this.#report = report
     if (this.#results.missing > 0) throw new FrameError('a final report in the middle of a file')
@@ -231,27 +230,28 @@ export class TaskSession {
     if (this.#files > limits.outputFiles) return this.fail(outputFilesFailure(limits))
     if (this.#bytes > limits.outputBytes) return this.fail(outputBytesFailure(limits))
     this.#results.open(path, size)
-    // a copy, or one byte would keep all that was read with it in memory
+    // copy, or a one-byte slice would retain the whole read buffer
     this.#results.push(new Uint8Array(inline))
   }
 
   #addData(payload: Buffer): void {
     if (payload.byteLength === 0 || payload.byteLength !== Math.min(FRAME_MAX, this.#results.missing))
-      throw new FrameError('a piece of a result file with another size than is due')
+      throw new FrameError('a result data frame of unexpected size')
     this.#results.push(payload)
   }
 
-  /** A runner sends one byte more than is kept. Frames without end would take all time of this process. */
+  /** A runner sends at most one byte over the limit. Anything more is a flood that would monopolize the node. */
   #addLog(stream: LogStream, payload: Buffer): void {
     this.#printed[stream] += payload.byteLength
     if (payload.byteLength === 0 || this.#printed[stream] > this.task.limits.logBytes + 1)
-      throw new FrameError('more output than is kept')
+      throw new FrameError('more output than the log limit')
     this.#logs.add(stream, payload)
   }
 
   /**
-   * Runner and clock stand still while the gate is shut, and while results wait to be stored: an app that sends them
-   * itself may not have ended. What cannot be paused at the gate is ended, because the machine's owner comes first.
+   * Freezes the runner and its timer while the gate is closed or results are under backpressure, since a compromised
+   * runner can send results while still computing. If it cannot be frozen for the gate, the task is cancelled: the
+   * owner has priority.
    */
   #followPauses(): void {
     if (this.isDone || this.#ended) return

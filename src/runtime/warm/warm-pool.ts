@@ -21,11 +21,11 @@ const COLD_NOTE =
   'or wrote results outside a chunk (see docs/warm-apps.md)\n'
 
 interface WarmPoolOptions {
-  /** of each executor */
+  /** per executor */
   readonly slots: number
-  /** memory that all warm processes together may hold at the moment */
+  /** current memory budget for all warm processes */
   readonly memoryMiB: () => number
-  /** whether work that bypasses this pool waits for something that the process of this task holds */
+  /** whether work outside this pool is waiting for a resource held by this task's process */
   readonly isWanted?: (task: Task) => boolean
   readonly idleMs?: number
 }

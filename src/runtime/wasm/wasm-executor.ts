@@ -15,20 +15,18 @@ import { type QueuedTask, WasmProcess } from './wasm-process.ts'
 /** Heap of a runner's own JavaScript. WebAssembly memory and a task's files are outside it. */
 const HEAP_MIB = 128
 
-/** Runners that wait for the next task of their app, beside those with tasks. Each takes some 50 MiB. */
+/** Idle runners kept for reuse, at about 50 MiB each. */
 const MOST_IDLE = 4
 
-/**
- * Memory for those that wait, bytes for each lent slot, beside the one with the latest task. No task is charged for it.
- */
+/** Memory budget per offered slot for idle runners, excluding the last one used. No task is charged for it. */
 const MOST_IDLE_BYTES = 128 * 1024 * 1024
 
-/** After this many failed starts in a row, the tasks that wait fail. */
+/** After this many consecutive failed starts, all queued tasks fail. */
 const MAX_FAILED_STARTS = 3
 
 /**
- * Runs `wasm` blocks: WASI preview 1 commands, each task in a fresh instance. A runner process serves many tasks of one
- * app, and is replaced when it misbehaves: through a hole in V8 an app could read and change the work of the next.
+ * Runs `wasm` blocks as WASI preview 1 commands, each task in a fresh instance. A runner serves only one app and is
+ * replaced if it misbehaves, because a V8 exploit could read and tamper with later tasks.
  */
 export async function createWasmExecutor(options: SandboxedOptions): Promise<Executor> {
   const isolation = options.isolation ?? (await detectIsolation())
@@ -58,7 +56,7 @@ class WasmExecutor implements Executor {
   readonly #closing = new AbortController()
   readonly #processes = new Set<WasmProcess>()
   readonly #running = new Set<Promise<TaskOutcome>>()
-  /** in the order in which they came, each with the end of its wait for an abort */
+  /** FIFO queue; each value removes that task's abort listener */
   #waiting = new Map<QueuedTask, () => void>()
   #failedStarts = 0
   #expectedApp: string | undefined
@@ -86,14 +84,14 @@ class WasmExecutor implements Executor {
   }
 
   expectTask(appHash: string): Promise<void> {
-    // the next job of an app finds the runner of its last one
+    // an app's next job reuses its previous runner
     const hasRunner = appHash === this.#expectedApp && this.#processes.size > 0
     this.#expectedApp = appHash
     if (!hasRunner && !this.#closing.signal.aborted) this.#unusedProcess()
     return Promise.resolve()
   }
 
-  /** Ends the runners without a task. They start again with the next task. */
+  /** Stops idle runners. They restart on demand. */
   async setResting(resting: boolean): Promise<void> {
     if (!resting) return this.#endLargest()
     await Promise.all(
@@ -133,7 +131,6 @@ class WasmExecutor implements Executor {
     }
   }
 
-  /** Ends every task that waits. */
   #endWaiting(outcome: TaskOutcome): void {
     for (const [queued, leave] of this.#waiting) {
       leave()
@@ -142,7 +139,7 @@ class WasmExecutor implements Executor {
     this.#waiting.clear()
   }
 
-  /** An idle runner of the app, else a new one while there may be more, else its one with the shortest line. */
+  /** Prefers an idle runner of the app, then a new one if a slot is free, then the app's least loaded one. */
   #pickProcess(app: string): WasmProcess | undefined {
     const all = [...this.#processes]
     const own = all.filter(process => process.app === app && process.hasRoom).sort((a, b) => a.load - b.load)
@@ -150,7 +147,7 @@ class WasmExecutor implements Executor {
     return own[0]?.load === 0 ? own[0] : this.#unusedProcess()
   }
 
-  /** A runner that has had no app; it starts where there is none. */
+  /** Returns a runner not yet bound to an app, starting one if needed. */
   #unusedProcess(): WasmProcess {
     const idle = [...this.#processes].filter(({ load, hasRoom }) => load === 0 && hasRoom)
     const unused = idle.find(({ app }) => app === undefined)
@@ -172,7 +169,7 @@ class WasmExecutor implements Executor {
     return process
   }
 
-  /** Ends runners without a task, the largest first, until the others take little. */
+  /** Stops idle runners, largest first, until the rest fit the memory budget. */
   #endLargest(latest?: WasmProcess): void {
     const idle = [...this.#processes].filter(process => process !== latest && process.load === 0 && process.hasRoom)
     let bytes = idle.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)

@@ -6,17 +6,17 @@ import { taskMessage } from '../sandbox/runner-frames.ts'
 import { type RunnerExit, RunnerProcess, startError } from '../sandbox/runner-process.ts'
 import { TaskSession } from '../sandbox/task-session.ts'
 
-/** Resident memory of a runner beside the memory that its task may use. */
+/** A runner's resident memory on top of its task's limit. */
 const OVERHEAD_BYTES = 512 * 1024 * 1024
 /**
- * A runner that has more than this beside its app in memory after a task ends: V8 frees the memory of a task when it
- * likes, and until then it would count as that of the next.
+ * A runner that retains more than this plus its bundle is retired: V8 frees memory lazily, and it would count against
+ * the next task.
  */
 const MOST_LEFT_BYTES = 256 * 1024 * 1024
-/** While tasks take less than this on average, up to MAX_AHEAD are sent before the runner asks for them. */
+/** While tasks average less than this, up to `MAX_AHEAD` are pipelined. */
 const SHORT_MS = 5
 const MAX_AHEAD = 16
-/** A runner without a task is stopped after this time. To stop and wake it costs more than a short task does. */
+/** Delay before freezing an idle runner. Freezing and thawing costs more than a short task. */
 const IDLE_MS = 20
 
 export interface QueuedTask {
@@ -34,25 +34,25 @@ interface Active {
 }
 
 /**
- * One WebAssembly runner process and the tasks of one app that were sent to it. The first of them runs, the others wait
- * in its pipe. When the process crashes, the first task has failed, and `onGone` gets the others back.
+ * A WebAssembly runner and its pipelined tasks, all of one app. The first runs while the rest wait in the pipe. A
+ * crash fails the first and returns the rest through `onGone`.
  */
 export class WasmProcess {
-  /** key of the app's bundle, from its first task on */
+  /** bundle key, set by the first task */
   app: string | undefined
   readonly #runner: RunnerProcess
   readonly #onFree: () => void
   readonly #onGone: (unstarted: readonly QueuedTask[], error: Error | undefined) => void
   readonly #active: Active[] = []
-  /** until the runner is seen ready: it would begin with what is in its pipe, also while no watch is on it yet */
+  /** held until the runner is ready, or it could start a task before being monitored */
   readonly #unsent: (() => void)[] = []
   /** size of the bundle, once the runner has it */
   #bundleBytes: number | undefined
-  /** what it had in memory after its last task, bytes */
+  /** resident memory after its last task */
   memoryBytes = 0
   #averageMs = Number.POSITIVE_INFINITY
   #isReady = false
-  /** whether the node ended it for no fault of a task */
+  /** the node stopped it through no task's fault */
   #isRetired = false
   #idle: NodeJS.Timeout | undefined
 
@@ -79,11 +79,11 @@ export class WasmProcess {
     return this.#active.length < (this.#averageMs < SHORT_MS ? MAX_AHEAD : 1)
   }
 
-  /** @throws NS_E_PATH_UNSAFE for an input whose path leaves its folder */
+  /** @throws NS_E_PATH_UNSAFE on path traversal in an input */
   submit(queued: QueuedTask): void {
     const { task, io } = queued
     const { header, contents } = taskMessage(task, this.#bundleBytes === undefined)
-    // after the check of its paths: the runner has nothing of a task that is never sent
+    // only after path validation, because a rejected task never delivers its bundle
     this.app = task.bundleKey
     this.#bundleBytes ??= task.bundle.reduce((sum, file) => sum + file.size, 0)
     const session = new TaskSession(task, io, this.#runner, OVERHEAD_BYTES)
@@ -113,7 +113,7 @@ export class WasmProcess {
   #startFirst(): void {
     const first = this.#active[0]
     if (first === undefined) return
-    // a large input takes seconds, in which V8 goes on compiling for the task before
+    // sending a large input takes seconds, during which V8 may still be compiling for the previous task
     first.session.watch()
     if (first.isSent) first.session.start()
   }
@@ -140,10 +140,10 @@ export class WasmProcess {
     })
   }
 
-  /** V8 goes on compiling when a task has ended, and a small module can have that take all memory. */
+  /** V8 keeps compiling after a task ends, and a small module can make that exhaust memory. */
   #rest(): void {
     this.#runner.freeze()
-    // a busy node comes here seconds late, and what was taken until then would stay
+    // a busy node may get here seconds late, so check what was allocated meanwhile
     this.#retireIfLarge()
   }
 
@@ -158,7 +158,7 @@ export class WasmProcess {
     const active = this.#active.splice(0)
     const isExpected = this.#isRetired || active.some(({ session }) => session.isDone)
     const error = this.#isReady || isExpected ? undefined : startError(exit)
-    // A process that ended by itself did so in its first task.
+    // an unexpected exit is attributed to the running task
     const hasCrashed = !isExpected && error === undefined
     const ended = active.filter(
       // results are collected once, so a task that has sent some cannot run again
@@ -172,9 +172,9 @@ export class WasmProcess {
 }
 
 /**
- * The first task starts again when one behind it is cancelled. What it ran counts for its limit and its usage: else its
- * coordinator could keep a slot without end, and never be charged for it. None waits behind it from then on: each
- * start prints its log anew, and that stays in memory while its coordinator reads slowly.
+ * Cancelling a pipelined task restarts the running one. Time already spent counts towards its limit and usage, or a
+ * coordinator could hold a slot indefinitely for free. Nothing is pipelined behind it afterwards, because each restart
+ * repeats its log, which accumulates in memory if the coordinator reads slowly.
  */
 function withTimeSpent({ queued, session: { ranMs } }: Active): QueuedTask {
   if (ranMs === 0) return queued

@@ -6,14 +6,14 @@ const run = promisify(execFile)
 const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }
 const MOST_TRIES = 20
 
-/** @param from an address or a subnet */
+/** Deletes the conntrack entries of a source address or subnet. */
 export async function forgetConnections(from: string): Promise<void> {
   for (let left = MOST_TRIES; ; left--) {
     try {
       await run('conntrack', ['-D', '-s', from], OPTIONS)
       return
     } catch (error) {
-      // it fails where there are none, and gives up at one that ends meanwhile
+      // conntrack fails if nothing matches, and aborts if an entry expires concurrently
       if (errorMessage(error).includes(' 0 flow entries')) return
       if (left === 1) throw error
     }

@@ -19,25 +19,24 @@ const BRIDGE = 'nightshift0'
 const NO_IP6 = `/proc/sys/net/ipv6/conf/${BRIDGE}/disable_ipv6`
 const PROGRAMS = ['iptables', 'conntrack', 'nsenter']
 const COMMAND_MS = 10_000
-/** Each of these chains of the firewall hands what tasks send to one of ours. */
+/** Built-in iptables chains that jump to our chains for task traffic. */
 const HOOKS = ['INPUT', 'FORWARD', 'POSTROUTING'] as const
 type Hook = (typeof HOOKS)[number]
-/** In the usual table other programs put rules before ours, and what those let pass would never get there. */
+/** Avoids the filter table, where other programs insert ACCEPT rules ahead of ours. */
 const TABLES: Readonly<Record<Hook, string>> = { INPUT: 'mangle', FORWARD: 'mangle', POSTROUTING: 'nat' }
 /**
- * What tasks send leaves this machine from these ports, which Linux gives to no program by itself. A router lets
- * answers in: by sending from the port of a service, an app would open that service to its author.
+ * NAT source ports, outside Linux's ephemeral range. Prevents hole punching: by sending from a service's port, an app
+ * could make the router expose that service.
  */
 const OUTER_PORTS = '61000-65535'
 /**
- * Routers read what goes to these ports, and let the other side in wherever that asks for it: an app could have any
- * service of this machine, or of a neighbour, opened to its author. They are those of FTP, RTSP, H.323, PPTP, SIP and
- * IRC. Browsers refuse them for the same reason.
+ * Ports inspected by routers' application-level gateways: FTP, RTSP, H.323, PPTP, SIP and IRC. Blocked, as in
+ * browsers, against NAT slipstreaming, which could expose any service on this machine or its LAN.
  */
 const ROUTER_PORTS = '21,554,1719,1720,1723,2021,5060,5061,6665:6669'
 const WITH_PORTS = ['tcp', 'udp']
 
-/** Blocked addresses: this machine, its neighbours, and the metadata services of clouds. */
+/** SSRF protection: this machine, private networks and cloud metadata services. */
 const BLOCKED = [
   '0.0.0.0/8',
   '10.0.0.0/8',
@@ -52,49 +51,48 @@ const BLOCKED = [
   '240.0.0.0/4'
 ]
 
-/** Azure tells a machine its secrets at this public address. It looks names up there too, by UDP. */
+/** Azure's WireServer serves secrets at this public address. It is also the DNS server, so UDP stays open. */
 const AZURE_HOST = '168.63.129.16/32'
 
-/** Rate limit per task and second. */
+/** New connections per task per second. */
 const NEW_CONNECTIONS = 200
 
-/** The engine answers there, inside the network of each task, and keeps 64 KiB for each connection for some seconds. */
+/** Docker's embedded DNS server in each task's namespace. It holds 64 KiB per connection for several seconds. */
 const NAME_SERVER = '127.0.0.11'
 const NAME_PACKETS = 100
-/** One packet can hold a hundred questions, also by UDP. So many bytes are those of `NAME_PACKETS` usual ones. */
+/** Even a UDP packet can carry a hundred queries, so also limit bytes to about `NAME_PACKETS` typical packets. */
 const NAME_BYTES = '--hashlimit-above 10kb/s --hashlimit-burst 100kb'
 
 /**
- * Becomes the rest of its words, if the process is still of that container now that its network is entered. An app can
- * end at once, and have another use up ids until a program of this machine gets its own: the machine would be fenced
- * in, and take no connection any more.
+ * Execs its remaining arguments only if the pid still belongs to the container after nsenter. Guards against a pid
+ * reuse race (TOCTOU): an app could exit while another cycles pids, and the rules would firewall the host itself.
  */
 const IF_OF_TASK = 'grep -qF "$0" "/proc/$1/cgroup" && shift && exec "$@"'
 
-/** Names the servers that systemd's own, which is on loopback, asks. */
+/** Lists the upstream servers of systemd's loopback stub resolver. */
 const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
 
 /** The network of tasks that may reach the internet. */
 export interface Egress {
-  /** the engine's name for it */
+  /** network name in the engine */
   readonly network: string
-  /** the `/etc/resolv.conf` for runtimes with a network stack of their own, from which `NAME_SERVER` is out of reach */
+  /** `/etc/resolv.conf` for runtimes whose own network stack cannot reach `NAME_SERVER` */
   readonly resolver: string
-  /** to be called before each container is made: a node that closes takes away what no task uses */
+  /** call before creating each container, because another node removes an unused network on shutdown */
   readonly prepare: () => Promise<void>
   /**
-   * to be called just before each one starts, which may be a day later: this machine may have moved, or reloaded its
-   * firewall, and the app runs for a moment before `fence`
+   * Call just before starting each container, possibly a day after creation: the host may have changed networks or
+   * reloaded its firewall, and the app runs briefly before the rules in its own namespace are installed.
    */
   readonly raise: () => Promise<void>
-  /** to be called with the first process of each task, once that runs */
+  /** call with each task's PID 1 once it runs */
   readonly fence: (pid: number, containerId: string) => Promise<void>
   readonly close: () => Promise<void>
 }
 
 interface EgressOptions {
   readonly scratchDir: string
-  /** that of all containers, where the owner names one */
+  /** OCI runtime for all containers, if configured */
   readonly runtime: string | undefined
   /** see `RouterAddresses` */
   readonly seenAt: () => readonly string[]
@@ -103,21 +101,20 @@ interface EgressOptions {
 }
 
 /**
- * Makes a network for tasks that may reach the internet. A firewall keeps them from each other, from this machine,
- * its routers and its neighbours, but for questions to its name servers. Returns undefined and logs the reason where it
- * cannot be set up; no task gets a network then.
+ * Creates the egress network. A firewall isolates tasks from each other, this machine, its routers and its LAN, except
+ * for DNS. If setup fails, logs why and returns undefined; tasks then get no network.
  */
 export async function openEgress(
   engine: ContainerEngine,
   { scratchDir, runtime, seenAt, onTraffic, log }: EgressOptions
 ): Promise<Egress | undefined> {
-  // an app that makes a user namespace there may give itself any address: one of IPv6, or that of another task
+  // with a user namespace there, an app could take an IPv6 address or spoof another task's
   if (engine.isOpenGvisor(runtime)) {
-    log('Tasks get no network: the fence around it holds under gVisor only with "--oci-seccomp" in its runtimeArgs')
+    log('Tasks get no network: the egress firewall works under gVisor only with "--oci-seccomp" in its runtimeArgs')
     return undefined
   }
   if (engine.info.name !== 'docker' || engine.info.rootless || process.getuid?.() !== 0) {
-    log('Tasks get no network: the fence around it needs Docker Engine and a node run by root')
+    log('Tasks get no network: the egress firewall needs Docker Engine and a node run by root')
     return undefined
   }
   const routers = new RouterAddresses(seenAt)
@@ -125,7 +122,7 @@ export async function openEgress(
   try {
     for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_MS })
     hasBegun = true
-    // two at once would both make the network
+    // concurrent calls would create the network twice
     const inTurn = pLimit(1)
     const resolver = join(scratchDir, 'resolv.conf')
     const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, resolver)
@@ -151,7 +148,7 @@ export async function openEgress(
       (error as NodeJS.ErrnoException).path?.startsWith('/proc/sys/') === true
         ? 'to write in /proc/sys'
         : 'the packages "iptables", "conntrack" and "util-linux"'
-    log(`Tasks get no network: the fence around it could not be built: ${errorMessage(error)}. It needs ${needs}.`)
+    log(`Tasks get no network: the egress firewall could not be built: ${errorMessage(error)}. It needs ${needs}.`)
     if (hasBegun) await closeEgress(engine, routers, log)
     return undefined
   }
@@ -159,45 +156,45 @@ export async function openEgress(
 
 async function prepareEgress(engine: ContainerEngine, resolver: string): Promise<void> {
   await makeNetwork(engine)
-  // an engine in a virtual machine, or outside of this node's container, is behind another firewall
-  if (!hasBridge()) throw new Error('the engine has another network than this node')
-  // the fence has no rules for it, and a task may have an address of it after all
+  // our rules do not apply to an engine in a VM or outside this node's container
+  if (!hasBridge()) throw new Error('the engine is in a different network namespace')
+  // the firewall has no IPv6 rules, and a task might still obtain an IPv6 address
   if (existsSync(NO_IP6) && readFileSync(NO_IP6, 'utf8').trim() !== '1') await writeFile(NO_IP6, '1')
   const servers = nameServers()
   const settings = (servers.length > 0 ? servers : [NAME_SERVER]).map(server => `nameserver ${server}\n`).join('')
-  // tasks that run would find it empty for a moment
+  // rewriting would briefly truncate the file for running tasks
   if (existsSync(resolver) && readFileSync(resolver, 'utf8') === settings) return
   await writeFile(resolver, settings)
   await chmod(resolver, 0o644)
 }
 
-/** All rules are replaced in one step, so their order is always the same. */
+/** Replaces all rules atomically, which keeps their order fixed. */
 async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Promise<void> {
   await routers.look()
   const subnet = await subnetOf(engine)
   await replaceChains(async hook => {
     const lines = rulesOf(hook, subnet, routers).map(rule => `-A ${chainOf(hook)} ${rule}`)
     const place = await placeOfJump(hook)
-    // an engine that starts again puts its own rule first, which leaves tasks their ports
+    // a restarted engine inserts its own NAT rule first, which would preserve tasks' source ports
     if (place > 0) lines.push(`-D ${jumpOf(hook)}`)
     return place === 0 ? lines : [...lines, `-I ${jumpOf(hook)}`]
   })
 }
 
 /**
- * Puts rules into the network of a task, which is there only once it runs. They hold it to a share of the engine, whose
- * memory and open files count for no container. And they repeat the fence, as a reload of the machine's firewall takes
- * that away, and an app can wait a day for such a moment.
- * @param pid of its first process
+ * Installs rules in a running task's network namespace. They rate-limit the engine's DNS server, whose memory and
+ * descriptors are charged to no container. They also duplicate the host rules, which a firewall reload removes; an app
+ * can wait a day for that window.
+ * @param pid host pid of the container's PID 1
  */
 async function fenceFromInside(pid: number, containerId: string, routers: RouterAddresses): Promise<void> {
   const script = [
     '*filter',
     `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
     `-I INPUT 2 -d ${NAME_SERVER} -m hashlimit --hashlimit-name nightshift-b ${NAME_BYTES} -j DROP`,
-    // the machine remembers the connections of the last task at this address, and lets that one's author in by them
+    // stale conntrack entries of the previous task at this address would admit that task's author
     '-A INPUT ! -i lo -m conntrack --ctstate NEW -j DROP',
-    // its own address is a private one too
+    // the task's own address is private too
     ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
   ]
@@ -205,8 +202,8 @@ async function fenceFromInside(pid: number, containerId: string, routers: Router
 }
 
 /**
- * Removes the network and its firewall rules, unless a task of another node still uses them. An engine that is away
- * keeps them until a node finds it again.
+ * Removes the network and its firewall rules, unless another node's task uses them. If the engine is down, they remain
+ * until a node reconnects.
  */
 async function closeEgress(
   engine: ContainerEngine,
@@ -216,19 +213,19 @@ async function closeEgress(
   try {
     const subnet = await removeNetwork(engine)
     await removeFence().finally(async () => {
-      // another node has made the network again meanwhile
+      // another node has recreated the network
       if (hasBridge()) await raiseFence(engine, routers)
     })
-    // the next network may have other addresses, and would not count these
+    // a new network may get another subnet and would not account for these entries
     if (subnet !== undefined) await forgetConnections(subnet)
   } catch (error) {
     // 403 and 409: it is in use
     if (statusOf(error) === 403 || statusOf(error) === 409) return
-    log(`The network of tasks could not be cleared away: ${errorMessage(error)}`)
+    log(`The egress network could not be removed: ${errorMessage(error)}`)
   }
 }
 
-/** Returns its addresses, or undefined where another node has removed it. */
+/** Returns the subnet, or undefined if another node already removed the network. */
 async function removeNetwork(engine: ContainerEngine): Promise<string | undefined> {
   try {
     const subnet = await subnetOf(engine)
@@ -245,7 +242,7 @@ function hasBridge(): boolean {
 }
 
 async function removeFence(): Promise<void> {
-  // nodes that began at the same time have each made one
+  // nodes that started concurrently may each have added a jump
   for (const hook of HOOKS) while ((await placeOfJump(hook)) >= 0) await iptables(hook, `-D ${jumpOf(hook)}`)
   await replaceChains(hook => [`-X ${chainOf(hook)}`])
 }
@@ -273,7 +270,7 @@ async function makeNetwork(engine: ContainerEngine): Promise<void> {
   }
 }
 
-/** The first that fits a packet decides. */
+/** The first matching rule wins. */
 function rulesOf(hook: Hook, subnet: string, routers: RouterAddresses): readonly string[] {
   if (hook === 'POSTROUTING')
     return WITH_PORTS.map(kind => `-s ${subnet} ! -o ${BRIDGE} -p ${kind} -j MASQUERADE --to-ports ${OUTER_PORTS}`)
@@ -297,16 +294,16 @@ function closingRules(closed: readonly string[]): readonly string[] {
   ]
 }
 
-/** The engine asks these from inside the network of a task, and those on loopback from outside. */
+/** Non-loopback DNS servers. The engine queries these from the task's namespace, loopback ones from the host's. */
 function nameServers(): readonly string[] {
   const isOutside = (server: string): boolean => isIPv4(server) && !server.startsWith('127.')
-  // only a new resolver reads the settings again
+  // only a new Resolver rereads the configuration
   const named = new Resolver().getServers().filter(isOutside)
   if (named.length > 0 || !existsSync(SYSTEMD_RESOLVER)) return named
   return (readFileSync(SYSTEMD_RESOLVER, 'utf8').match(/(?<=^nameserver )\S+/gm) ?? []).filter(isOutside)
 }
 
-/** Drops what comes from or goes to one address beyond so many packets a second, after a first thousand. */
+/** Per-address packet rate limit, with a burst of 1000. */
 function dropAbove(perSecond: number, address: 'srcip' | 'dstip'): string {
   return (
     `-m hashlimit --hashlimit-name nightshift --hashlimit-mode ${address} ` +
@@ -319,11 +316,11 @@ function chainOf(hook: Hook): string {
 }
 
 function jumpOf(hook: Hook): string {
-  // after the routing, a packet no longer tells where it came in
+  // POSTROUTING cannot match on the input interface
   return `${hook}${hook === 'POSTROUTING' ? '' : ` -i ${BRIDGE}`} -j ${chainOf(hook)}`
 }
 
-/** How many rules come before it; -1 where it is missing. */
+/** Index of the jump to our chain, or -1. */
 async function placeOfJump(hook: Hook): Promise<number> {
   const rules = (await iptables(hook, `-S ${hook}`)).split('\n').filter(line => line.startsWith('-A '))
   return rules.indexOf(`-A ${jumpOf(hook)}`)
@@ -334,7 +331,7 @@ async function iptables(hook: Hook, command: string): Promise<string> {
   return (await run('iptables', words, { timeout: COMMAND_MS })).stdout
 }
 
-/** Makes or empties each of our chains and carries out its lines, all or nothing. */
+/** Atomically creates or flushes each of our chains and applies its lines. */
 async function replaceChains(linesOf: (hook: Hook) => Promise<readonly string[]> | readonly string[]): Promise<void> {
   const script: string[] = []
   for (const hook of HOOKS)
@@ -342,11 +339,11 @@ async function replaceChains(linesOf: (hook: Hook) => Promise<readonly string[]>
   await restore(script)
 }
 
-/** @param prefix a command that runs it in another network */
+/** @param prefix wrapper command that enters another network namespace */
 async function restore(script: readonly string[], prefix: readonly string[] = []): Promise<void> {
   const [file = '', ...words] = [...prefix, 'iptables-restore', '--wait', '5', '--noflush']
   const running = run(file, words, { timeout: COMMAND_MS })
-  // where it does not read them, its end tells why
+  // ignore EPIPE; the exit status reports the cause
   running.child.stdin?.on('error', () => undefined).end(`${script.join('\n')}\n`)
   await running
 }

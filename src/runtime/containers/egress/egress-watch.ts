@@ -4,26 +4,26 @@ import { interfaceBytes } from '../usage.ts'
 
 const LOOK_MS = 1000
 const RAISE_MS = 5000
-const NOT_RAISED = 'The fence around tasks cannot be renewed for now'
+const NOT_RAISED = 'The egress firewall cannot be renewed for now'
 const NOT_COUNTED = 'The traffic of tasks cannot be counted for now'
 
 interface WatchOptions {
-  /** the interface of this machine that all these tasks are behind */
+  /** host interface that carries all task traffic */
   readonly bridge: string
-  /** renews their fence: a firewall may be reloaded, and a machine may move, while a task runs */
+  /** reapplies the rules, since the host may reload its firewall or change networks during a task */
   readonly raise: () => Promise<void>
   readonly onTraffic: (bytes: number) => void
   readonly log: (message: string) => void
 }
 
 /**
- * Watches the network of tasks that may reach the internet. It looks from outside: what the kernel tells of a container
- * ends with that, and an app can hide it.
+ * Counts egress traffic and refreshes the firewall. Measures at the bridge, because per-container counters vanish with
+ * the container and an app can hide them.
  */
 export class EgressWatch {
   readonly #options: WatchOptions
   readonly #timer = setInterval(() => this.#look(), LOOK_MS).unref()
-  /** what did not work the last time: each look tries again, and only the first failure is logged */
+  /** failing operations; retried on every poll but logged only once */
   readonly #failing = new Set<string>()
   #bytes: number
   #raised = { atMs: performance.now(), bytes: 0 }
@@ -56,12 +56,12 @@ export class EgressWatch {
 
   #countTraffic(): void {
     const bytes = this.#readBytes() ?? this.#bytes
-    // a bridge that was made again begins at zero
+    // a recreated bridge restarts its counters
     this.#options.onTraffic(bytes < this.#bytes ? bytes : bytes - this.#bytes)
     this.#bytes = bytes
   }
 
-  /** Undefined while this process can open no file. */
+  /** Undefined while this process is out of file descriptors. */
   #readBytes(): number | undefined {
     try {
       const table = readFileSync('/proc/net/dev', 'utf8')
