@@ -4,10 +4,8 @@ import { NightshiftError } from './errors.ts'
 const TYPE = 'type.googleapis.com/bytenite.data_source.'
 
 /**
- * The location of an address such as `s3://bucket/logs/*.gz`, `gs://…`, `az://…` or `https://…`. Undefined for a path
- * of this machine.
- *
- * @param secretId the stored secret to get in with
+ * Parses an address such as `s3://bucket/logs/*.gz`, `gs://…`, `az://…` or `https://…`. Undefined for a local path.
+ * @param secretId stored credentials to use
  */
 export function locationOf(address: string, secretId?: string): DataLocation | undefined {
   const match = /^([a-z][a-z0-9]+):\/\/([^/]*)(\/.*)?$/.exec(address)
@@ -26,13 +24,13 @@ export function locationOf(address: string, secretId?: string): DataLocation | u
     case 'https':
       return { dataSourceDescriptor: 'url', params: { '@type': `${TYPE}HttpDataSource`, url: address, ...secret } }
     default:
-      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${scheme}:// is no kind of address that is known here`, {
+      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${scheme}:// is not a supported URL scheme`, {
         remedy: 'use a path, or s3://, gs://, az:// or https://'
       })
   }
 }
 
-/** The address of a location that `locationOf` has made, or one like it. Undefined for a file that was sent here. */
+/** Inverse of `locationOf`. Undefined for an uploaded file. */
 export function addressOf({ dataSourceDescriptor: kind, params = {} }: DataLocation): string | undefined {
   const text = (name: string): string => (typeof params[name] === 'string' ? params[name] : '')
   if (kind === 'url' || kind === 'http') return text('url')
@@ -40,11 +38,12 @@ export function addressOf({ dataSourceDescriptor: kind, params = {} }: DataLocat
   return scheme === undefined ? undefined : `${scheme}://${text('bucketName')}/${text('name').replace(/^\/+/, '')}`
 }
 
-/** Descriptors that name the same place, after the first. */
 const SAME: Readonly<Record<string, string>> = { s3: 'aws', local: 'file', http: 'url' }
 
-/** The usual name of a kind of place. */
+/** The canonical descriptor of a location. */
 export const kindOf = ({ dataSourceDescriptor: descriptor }: DataLocation): string => SAME[descriptor] ?? descriptor
 
-/** Kinds that lead outside of the coordinator. An unknown one counts as such, so that it is refused and not ignored. */
+/**
+ * True for locations outside the coordinator. Includes unknown kinds, so that they are rejected rather than ignored.
+ */
 export const isRemote = (location: DataLocation): boolean => !['file', 'bucket', 'bypass'].includes(kindOf(location))

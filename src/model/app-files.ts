@@ -1,7 +1,7 @@
-/** Packages have hidden files that they need, such as `.libs`, and none of their user's. */
+/** Dotfiles in packages, such as `.libs`, are required and hold no user data. */
 const PACKAGES = /(?:^|\/)(?:python-packages|site-packages|node_modules)\//
 
-/** Whether a file in the folder of an app is a hidden one of its author: keys and settings, as in `.env`. */
+/** True for the app author's dotfiles, such as `.env`, which may hold secrets. */
 export function isHiddenInApp(path: string): boolean {
   const [own = ''] = path.split(PACKAGES, 1)
   return /(^|\/)\./.test(own)

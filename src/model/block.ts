@@ -24,10 +24,7 @@ const BLOCK_VERSION_PATTERN = '^(0|[1-9][0-9]{0,5})\\.(0|[1-9][0-9]{0,5})$'
 
 const ToolName = Type.String({ pattern: '^[A-Za-z0-9_][A-Za-z0-9_.+@-]{0,63}$' })
 
-/**
- * What an app reaches. `internet` is that and nothing nearer. `egress` is the same on machines of others, and on one's
- * own all that they reach themselves.
- */
+/** An app's network access. `internet`: public addresses only. `egress`: the same, but unrestricted on own workers. */
 export const NetworkSchema = Choice(['none', 'internet', 'egress'])
 export type Network = Static<typeof NetworkSchema>
 
@@ -107,7 +104,7 @@ export function isWarmApp({ type, platform_config }: Manifest): boolean {
   return type === 'app' && platform_config.warm === true
 }
 
-/** What a block could send to its maker, and by what way, in words for its user. */
+/** User-facing list of the secrets and network access with which a block could exfiltrate data. */
 export function askedForBy({ manifest }: Pick<Block, 'manifest'>): readonly string[] {
   return [
     ...secretsOf({ manifest }).map(id => `your secret ${id}`),
@@ -156,10 +153,7 @@ export const JobParams = Type.Object(
   { additionalProperties: false, default: {} }
 )
 const Tag = Type.String({ minLength: 1, maxLength: 160 })
-/**
- * Where data of a job comes from or goes to: a kind of place, and what finds the data there. The shape is the one that
- * ByteNite published.
- */
+/** A job's data source or destination, in ByteNite's published format. */
 export const DataLocationSchema = Type.Object(
   {
     dataSourceDescriptor: Type.String({ minLength: 1, maxLength: 64 }),
@@ -209,13 +203,13 @@ export interface SourceFile {
   /** relative, `/`-separated */
   readonly path: string
   readonly size: number
-  /** where it is, if it is a file of this machine */
+  /** set for local files */
   readonly hostPath?: string
   /** Bytes [start, end) of the file; the whole file by default. */
   open: (range?: ByteRange) => AsyncIterable<Uint8Array>
 }
 
-/** Parts of an input file, one after the other. */
+/** Byte ranges of an input file, in order. */
 interface ChunkPlace {
   /** its path */
   readonly file: string
@@ -224,7 +218,7 @@ interface ChunkPlace {
 
 /** The bytes of one chunk. Read all of them before you ask for the next chunk. */
 export interface ChunkData extends AsyncIterable<Uint8Array> {
-  /** where the same bytes are in the input, once all are read; left out where they are not there as they are */
+  /** the chunk's location in the input, valid after reading; absent if the bytes were transformed */
   readonly place?: () => ChunkPlace
   /** the same bytes as streams in order; those of `SourceFile.open` need not pass through the engine's process */
   readonly segments?: () => Iterable<AsyncIterable<Uint8Array> | Iterable<Uint8Array>>
@@ -258,7 +252,7 @@ export interface EngineDescription {
   readonly paramsSchema: Readonly<Record<string, unknown>>
   /** help in plain text: what it does, parameters, an example */
   readonly help: string
-  /** parameters that say the same thing in different ways: one that is typed replaces those of a template */
+  /** mutually exclusive parameters: an explicit one overrides the template's */
   readonly alternatives?: readonly string[]
 }
 
@@ -300,10 +294,7 @@ export interface Assembler extends EngineDescription {
   ) => Promise<void>
 }
 
-/**
- * A built-in engine whose tool reads strangers' files. It runs in a sandbox of the coordinator, with the environment of
- * an engine that somebody pushed.
- */
+/** A built-in engine that parses untrusted files. It runs sandboxed on the coordinator, like a pushed engine. */
 export interface ProgramEngine extends EngineDescription {
   readonly kind: 'partitioner' | 'assembler'
   readonly program: {
@@ -313,10 +304,10 @@ export interface ProgramEngine extends EngineDescription {
     readonly programs: readonly string[]
     /** npm packages that are not part of a release */
     readonly part?: EnginePart
-    /** whether it joins with the job's input at hand */
+    /** whether the assembler needs the job's input */
     readonly readsSource?: true
   }
 }
 
-/** Optional parts, which `nightshift engine install` brings. */
+/** Optional dependencies, installed by `nightshift engine install`. */
 export type EnginePart = 'tables' | 'images' | 'languages'

@@ -1,12 +1,12 @@
 import { NightshiftError } from './errors.ts'
 
-/** A written amount of ByteChips. */
+/** A decimal ByteChip amount. */
 export const BYC_PATTERN = /^\d{1,12}(\.\d{1,9})?$/
 
 /** Amounts are whole units in a bigint. One ByteChip (BYC) pays for an hour of one core with one GiB. */
 export const UNITS_PER_BYC = 3_600_000_000n
 
-/** The largest amount that a message can name. */
+/** Largest amount that the wire format can carry. */
 export const MOST_UNITS = 2n ** 63n - 1n
 
 /** Suggested tariff: `750·cores + 250·GiB` units per millisecond, so that 1 core + 1 GiB for an hour is 1 BYC. */
@@ -46,19 +46,19 @@ export function unitsOf(byc: number): bigint {
   return parseByc(byc.toFixed(9))
 }
 
-/** What decides the cost of a job and how sure its results are, as commands spell it. */
+/** Settings that determine a job's cost and confidence, by CLI option name. */
 export const MONEY_SETTINGS = ['budget', 'maxPrice', 'replicas', 'confidence', 'estimate'] as const
 
 /**
- * Settings that say nothing of prices. A list of the others would not do: the API takes each in many spellings, and
- * below a further `config` too.
+ * Allowlist of settings unrelated to price. A denylist would not work: the API accepts many spellings, and a nested
+ * `config`.
  */
 const NOT_ABOUT_MONEY = new Set([
   ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
   ...['allowWasm', 'allowPartial', 'priority', 'parallel']
 ])
 
-/** The settings of somebody else's template, or job, that a job may take over. */
+/** The settings that a job may inherit from another user's template or job. */
 export function withoutMoney(config: Readonly<Record<string, unknown>>): Record<string, unknown> {
   return Object.fromEntries(Object.entries(config).filter(([key]) => NOT_ABOUT_MONEY.has(key)))
 }

@@ -12,16 +12,16 @@ export interface FileRef {
   readonly sha256: string
 }
 
-// fields that many schemas have
+// shared schema fields
 
 /** hex */
 export const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
 export const PeerId = Type.String({ minLength: 1, maxLength: 128 })
 export const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })
-/** the option of an object that has no further fields */
+/** schema option that forbids unknown properties */
 export const closed = { additionalProperties: false }
 
-/** one of some texts */
+/** a string enum */
 export const Choice = <const T extends string>(texts: readonly T[], options?: SchemaOptions): TUnsafe<T> =>
   Type.Unsafe<T>(
     Type.Union(
@@ -81,16 +81,15 @@ export function bundleKey(files: readonly FileRef[]): string {
     .digest('hex')
 }
 
-/** Most files, and bytes in all of them, one result may have. It may have as many folders as files. */
+/** Limits of one result. `outputFiles` also bounds its directories. */
 interface FileListBounds {
   readonly outputFiles: number
   readonly outputBytes: number
 }
 
 /**
- * What is wrong with a list of result files, in words: too many, too much, a
- * path that leaves its folder, a path listed twice or that another file has as a
- * folder. Undefined for a list that can be placed in any folder.
+ * Validates a result's file list: limits, path traversal, duplicates and file/directory conflicts. Returns the
+ * problem, or undefined if the files are safe to write.
  */
 export function fileListProblem(files: readonly FileRef[], bounds: FileListBounds): string | undefined {
   if (files.length > bounds.outputFiles) return `lists ${files.length} files, ${bounds.outputFiles} are allowed`
@@ -106,24 +105,24 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
     } catch (error) {
       return `lists an unsafe path: ${errorMessage(error)}`
     }
-    // sandboxes get the path as it is spelt, which may be longer
+    // sandboxes get the unnormalized path, which may be longer
     const problem = safe === path ? undefined : pathProblem(path)
     if (problem !== undefined) return `lists an unsafe path: one that ${problem}`
     if (paths.has(safe)) return `lists the path ${JSON.stringify(safe)} twice`
     paths.add(safe)
   }
-  // to look for each folder of each path would take seconds: those that a path begins with are just before it
+  // keep a stack of prefixes in sort order; looking up every ancestor of every path would take seconds
   const before: string[] = []
   for (const path of [...paths].sort(comparePaths)) {
     while (before.length > 0 && !path.startsWith(before.at(-1) ?? '')) before.pop()
     const folder = before.find(({ length }) => path[length] === '/')
-    if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a folder`
+    if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a directory`
     before.push(path)
   }
   return excessOfFolders(files, bounds.outputFiles)
 }
 
-/** What the paths of one result have too much of, in words. */
+/** Describes the path limit that a result exceeds, if any. */
 export function excessOfPaths(files: readonly FileRef[], mostFolders: number): string | undefined {
   return excessOfChars(files) ?? excessOfFolders(files, mostFolders)
 }
@@ -135,16 +134,16 @@ function excessOfChars(files: readonly FileRef[]): string | undefined {
 }
 
 function excessOfFolders(files: readonly FileRef[], mostFolders: number): string | undefined {
-  // each takes room and time where the files are placed, and a few names can have millions
+  // each directory costs space and time, and a short list can imply millions
   const folders = countFolders(files.map(({ path }) => path))
-  return folders > mostFolders ? `has ${folders} folders, ${mostFolders} are allowed` : undefined
+  return folders > mostFolders ? `has ${folders} directories, ${mostFolders} are allowed` : undefined
 }
 
-/** The folders that files with these paths are in. */
+/** Number of distinct directories that these paths imply. */
 export function countFolders(paths: readonly string[]): number {
   let count = 0
   let last = ''
-  // in this order the paths below a folder follow each other
+  // sorting makes a directory's descendants contiguous
   for (const path of paths.toSorted(comparePaths)) {
     let at = 0
     while (at < path.length && path[at] === last[at]) at++

@@ -1,4 +1,4 @@
-// Apart from the schemas, which a client does not load.
+// Separate from the schemas, so that clients need not load those.
 
 export const JOB_ID_PATTERN = /^j-[a-z2-7]{16}$/
 

@@ -7,34 +7,33 @@ import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 
-/** Limits and wishes of a job. Times in seconds, amounts in ByteChips as decimal text. */
+/** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
   {
-    /** longest run of one task, seconds */
     taskTimeout: Type.Number({ exclusiveMinimum: 0, maximum: 86_400, default: 300 }),
-    /** longest life of the job, seconds; 0 means none */
+    /** 0 means none */
     jobTimeout: Type.Number({ minimum: 0, maximum: 31_536_000, default: 0 }),
     /** extra attempts a chunk may cost beyond its replicas */
     retries: Type.Integer({ minimum: 0, maximum: 100, default: 5 }),
     /** independent results that must agree; by default it follows from `confidence` and the workers' reputation */
     replicas: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
-    /** least percentage of right results; a higher one needs more executions */
+    /** minimum percentage of correct results; a higher one needs more runs */
     confidence: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
-    /** who may get chunks: anyone; established or named workers; named workers; this coordinator alone */
+    /** who may get chunks: anyone; established or allowlisted workers; allowlisted workers; this coordinator only */
     trust: Choice(TRUST_LEVELS, { default: 'open' }),
     /** blocks on a stock python image may run in python-wasm */
     allowWasm: Type.Boolean({ default: false }),
     /** deliver what succeeded when some chunks failed */
     allowPartial: Type.Boolean({ default: false }),
-    /** most that the whole job may cost, ByteChips; the rest comes back */
+    /** maximum total cost; unused funds are refunded */
     budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source })),
-    /** most that one chunk may cost, ByteChips */
+    /** maximum cost of one chunk */
     maxPrice: Type.Optional(Type.String({ pattern: BYC_PATTERN.source })),
-    /** expected run of one chunk, seconds; the first prices follow from it, and from 1 s where it is not known */
+    /** expected chunk duration, used for the first prices; default 1 s */
     estimate: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 86_400 })),
-    /** a user's jobs with a higher one get machines first, the others keep a tenth of the time; unset: 0 */
+    /** among one user's jobs, higher runs first and the others keep a tenth of the time; default 0 */
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
-    /** most chunks that are with workers at the same time; unset: as many as there is room for */
+    /** maximum chunks in flight; default: unlimited */
     parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 1_000_000 })),
     /** weakest isolation a worker may run this job's app with */
     isolation: Choice(['container', 'namespaces', 'process'], { default: 'process' }),
@@ -58,9 +57,9 @@ export const SubmissionSchema = Type.Object(
     params: JobParams,
     /** input files, uploaded before as blobs; without any there is one empty input */
     source: Type.Array(FileRefSchema, { maxItems: 100_000, default: [] }),
-    /** a place outside of the coordinator to read the input from, in place of `source` */
+    /** remote input, instead of `source` */
     dataSource: Type.Optional(DataLocationSchema),
-    /** a place outside of the coordinator to write the output to */
+    /** remote output location */
     dataDestination: Type.Optional(DataLocationSchema),
     config: JobConfigSchema
   },
@@ -77,7 +76,7 @@ export interface Assembly {
   readonly params: JobSpec['params']['assembler']
 }
 
-/** How a retry changes the way in which results are joined. */
+/** Assembler changes for a retry. */
 export interface AssemblyChange {
   /** a built-in assembler that replaces the job's, and does not inherit its parameters */
   readonly assembler?: string
@@ -85,7 +84,7 @@ export interface AssemblyChange {
   readonly params?: { readonly assembler?: JobSpec['params']['assembler'] }
 }
 
-/** An app that ran some chunks of a job before a mended one took its place. */
+/** An app that ran some of a job's chunks before a fixed version replaced it. */
 export interface EarlierApp {
   readonly app: Block
   readonly params: JobSpec['params']['app']
@@ -112,7 +111,7 @@ export interface JobSpec {
   readonly config: JobConfig
   /** images of the blocks that run in containers, by block hash; pinned when the job was accepted */
   readonly images?: Readonly<Record<string, Image>>
-  /** apps before this one with chunks that were kept, oldest first: a chunk names its app by the place here */
+  /** replaced apps whose chunks were kept, oldest first; chunks refer to them by index */
   readonly earlier?: readonly EarlierApp[]
 }
 
@@ -144,7 +143,7 @@ interface VerificationView {
   readonly trust: string
   /** `backtracked` is the former name of `revoked` */
   readonly checks: JobChecks & { readonly backtracked: number }
-  /** estimated least percentage of right results; 0 for a non-deterministic app; absent before the first result */
+  /** estimated minimum percentage of correct results; 0 for a non-deterministic app; absent before any result */
   readonly achieved?: number
   /** executions per accepted result so far */
   readonly overhead: number
@@ -173,9 +172,9 @@ export interface JobView {
   readonly error?: JobError
   readonly createdAt: number
   readonly endedAt?: number
-  /** when the job is removed with its output, unless that is done by hand before */
+  /** when the job and its output are removed automatically */
   readonly removedAt?: number
-  /** what it takes on the disk; only where that was asked for */
+  /** disk usage; only on request */
   readonly bytes?: number
   readonly app: string
   readonly partitioner: string
@@ -184,7 +183,6 @@ export interface JobView {
   /** independent results that must agree, where the job fixed their number */
   readonly replicas?: number
   readonly verification: VerificationView
-  /** sentences for its submitter */
   readonly warnings: readonly string[]
   readonly chunks: { readonly total: number; readonly done: number; readonly failed: number; readonly active: number }
   /** recently decided chunks per second */
@@ -195,7 +193,7 @@ export interface JobView {
   readonly step?: StepView
   /** ByteChips spent and owed so far */
   readonly cost: string
-  /** work of the owner's own machines at its price, ByteChips: it is counted, and costs nothing */
+  /** nominal price of own workers' free work, ByteChips */
   readonly ownWork: string
   readonly budget: string
   /** attempts so far, with all replicas and retries */

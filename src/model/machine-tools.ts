@@ -1,6 +1,6 @@
 import { type Reason, reason } from './reasons.ts'
 
-/** What apps of the machine's owner can call there. */
+/** Programs and modules available to the owner's host apps. */
 export interface MachineTools {
   /** names of programs */
   readonly programs: ReadonlySet<string>
@@ -16,7 +16,7 @@ export interface ToolNeeds {
   readonly pythonModules: readonly string[]
 }
 
-/** Why an app would not find all it needs, with how to install that; undefined when it would. */
+/** The missing tools and how to install them, if any. */
 export function missingTools(needs: ToolNeeds, tools: MachineTools, machine: string): Reason | undefined {
   const programs = needs.programs.filter(name => !tools.programs.has(name))
   const modules = needs.pythonModules.filter(name => !tools.pythonModules.has(name.split('.')[0] ?? name))
@@ -35,7 +35,7 @@ export function missingTools(needs: ToolNeeds, tools: MachineTools, machine: str
   return reason('PROGRAM_MISSING', `machine ${machine} has no ${missing}: ${install.join('; ')}`)
 }
 
-/** Packages that are not called like their program. */
+/** Package names that differ from the program name. */
 const PACKAGES: Readonly<Record<string, string>> = {
   convert: 'imagemagick',
   magick: 'imagemagick',
@@ -52,7 +52,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   node: 'nodejs'
 }
 
-/** Python packages that are not called like their module. */
+/** Python distribution names that differ from the module name. */
 const DISTRIBUTIONS: Readonly<Record<string, string>> = {
   PIL: 'pillow',
   cv2: 'opencv-python-headless',

@@ -47,7 +47,7 @@ export interface Hardware {
   readonly platform: string
   readonly memoryMiB: number
   readonly memoryAvailableMiB: number
-  /** free space of the file system that holds the data folder */
+  /** free space on the data directory's file system */
   readonly diskFreeMiB: number
   readonly gpus: readonly Gpu[]
 }
@@ -58,7 +58,7 @@ export interface AddressReach {
   readonly dialable: boolean | 'unknown'
   /** the last peer that tried */
   readonly by: string
-  /** its result, for people */
+  /** human-readable probe result */
   readonly reason: string
 }
 
@@ -73,10 +73,9 @@ export interface Reachability {
   readonly relay?: { readonly peer: string; readonly expires: number }
 }
 
-/** Longest name of a machine. */
 const NAME_CHARS = 40
 
-/** A machine's name as it may be shown: it comes from strangers. */
+/** Sanitizes an untrusted machine name for display. */
 export function machineName(said: string): string {
   return said
     .normalize('NFKC')
@@ -97,16 +96,16 @@ export interface OfferView {
   readonly isolation: Isolation
   /** OCI runtimes containers can have here beside the engine's own */
   readonly runtimes: readonly string[]
-  /** containers may reach the internet, behind a fence */
+  /** containers may reach the internet through an egress filter */
   readonly egress: boolean
   /** price relative to the suggested tariff, per mille */
   readonly priceLevel: number
   readonly operator: string
   readonly cpuModel: string
   readonly arch: string
-  /** empty where it does not say; see `numericClassOf` */
+  /** empty if not advertised; see `numericClassOf` */
   readonly numericClass: string
-  /** of its last transfers of content, bytes per second; 0: unknown */
+  /** of recent blob transfers, bytes per second; 0 if unknown */
   readonly bandwidth: number
   /** benchmark of one core, 1000 for the reference machine; 0: unknown */
   readonly speed: number
@@ -137,7 +136,7 @@ export interface RequirementsView extends ToolNeeds {
   readonly image: string
 }
 
-/** One piece of an image, in the form in which a registry serves it. */
+/** An image blob as a registry serves it. */
 const ImagePartSchema = Type.Object(
   { sha256: Sha256, size: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
   closed
@@ -154,7 +153,7 @@ export const ImageSchema = Type.Object(
     config: ImagePartSchema,
     /** lowest first */
     layers: Type.Array(ImagePartSchema, { minItems: 1, maxItems: 256 }),
-    /** in the spelling of images, e.g. `amd64` */
+    /** OCI name, e.g. `amd64` */
     architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
     /** true when a public registry has it; absent for private and local images */
     registry: Type.Optional(Type.Boolean())
@@ -180,12 +179,12 @@ const NODE_ARCH: Readonly<Record<string, string>> = {
   riscv64: 'riscv64'
 }
 
-/** An architecture of Node in the spelling of images. */
+/** Converts Node's architecture name to OCI's. */
 export function imageArchitecture(arch: string = process.arch): string {
   return Object.entries(NODE_ARCH).find(([, name]) => name === arch)?.[0] ?? arch
 }
 
-/** An architecture of images in the spelling of Node. */
+/** Converts OCI's architecture name to Node's. */
 export function nodeArch(architecture: string): string {
   return NODE_ARCH[architecture] ?? architecture
 }
@@ -194,7 +193,7 @@ export function nodeArch(architecture: string): string {
 interface NumericTraits {
   /** as Node names it */
   readonly arch: string
-  /** maker and level of the CPU, or else its model */
+  /** CPU vendor and feature level, or else its model */
   readonly cpu: string
   readonly gpus: readonly Gpu[]
   /** versions by platform; none for containers, whose image decides */
@@ -241,5 +240,5 @@ function gpuClass(gpus: readonly Gpu[]): string {
   )
 }
 
-/** How an app is kept away from the machine, strongest first. */
+/** Sandbox isolation levels, strongest first. */
 export type Isolation = 'container' | 'namespaces' | 'process'

@@ -7,7 +7,7 @@ const Flag = (description: string) => Type.Optional(Type.Boolean({ description }
 const Positive = Type.Optional(Type.Number({ exclusiveMinimum: 0 }))
 const Values = Type.Array(Type.Union([Type.String(), Type.Number()]))
 
-/** What `nightshift.map()` and `POST /v1/computing/map` take. Inputs of several kinds are combined, each with each. */
+/** Parameters of `nightshift.map()` and `POST /v1/computing/map`. Several input kinds form a Cartesian product. */
 export const MapParametersSchema = Type.Object(
   {
     command: Type.Union([Type.String({ minLength: 1 }), Type.Array(Type.String(), { minItems: 1 })], {

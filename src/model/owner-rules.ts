@@ -1,10 +1,10 @@
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
 
-/** What container images may take, and where they come from. Their names are for the owner's settings. */
+/** Size limits and sources of container images. Name filters are in the owner's settings. */
 export interface ImageRules {
-  /** most for one image, unpacked */
+  /** per image, unpacked */
   readonly maxBytes: number
-  /** most for all images; the least recently used ones are removed first */
+  /** for all images, with LRU eviction */
   readonly quotaBytes: number
   /** registries that this machine uses itself; other images come from the coordinator */
   readonly registries: readonly string[]
@@ -46,10 +46,10 @@ function matches(pattern: string, reference: string): boolean {
     /^[^/]*[.:*][^/]*\/|^localhost\//.test(pattern) || pattern === '*'
       ? pattern
       : `docker.io/${pattern.includes('/') ? '' : 'library/'}${pattern}`
-  // else "*.example.com/*" would fit "docker.io/stranger/a.example.com/b"
+  // otherwise "*.example.com/*" would match "docker.io/attacker/a.example.com/b"
   const [registry = ''] = full.split('/')
   if (registry.includes('.') && !patternMatches(registry, reference.split('/')[0] ?? '')) return false
-  // else "*:1*" would fit whatever has a digest that begins with 1
+  // otherwise "*:1*" would match any digest starting with 1
   const name = pattern.includes('@') ? reference : reference.replace(/@.*/s, '')
   return ['', ':*', '@*'].some(version => patternMatches(full + version, name))
 }
@@ -71,7 +71,7 @@ const Hours = Type.Array(
 /** ByteChips */
 const Amount = Type.Number({ minimum: 0, maximum: 1_000_000_000 })
 
-/** Longest time for a price script: a round is open for 2 s. */
+/** Maximum price script timeout; a bidding round lasts 2 s. */
 const MOST_SCRIPT_MS = 1500
 
 /** How the owner prices a chunk. */
@@ -107,7 +107,7 @@ const PriceRulesSchema = Type.Object(
 )
 
 const fields = {
-  /** most for apps while the machine is in use, percent of all cores and of all memory */
+  /** caps while the machine is in use, percent of all cores and memory */
   inUse: Caps,
   /** the same while it is idle */
   idle: Caps,
@@ -142,7 +142,7 @@ const fields = {
       closed
     )
   ]),
-  /** most network traffic within the last `days` days, with that of containers, GiB; null: no limit */
+  /** traffic quota over the last `days` days, including containers; null: no limit */
   traffic: Type.Union([
     Type.Null(),
     Type.Object(
@@ -153,7 +153,7 @@ const fields = {
       closed
     )
   ]),
-  /** most disk space for content, images and results, GiB; with less than the minimum no task would find room */
+  /** disk quota for content, images and results; no task fits in less than the minimum */
   diskGib: Type.Number({ minimum: 0.1, maximum: 1_000_000 }),
   /** GPUs are lent never, while the machine is idle, or always */
   gpu: Type.Union([Type.Literal('never'), Type.Literal('idle'), Type.Literal('always')]),
@@ -268,8 +268,8 @@ export function priceContradiction(
 }
 
 /**
- * True when `name` is what the pattern says, `*` standing for any characters. Strangers choose the names: a regular
- * expression would take seconds for one where the pattern has four stars.
+ * Glob match where `*` is any string. Avoids regular expressions: names are untrusted, and four stars would allow
+ * ReDoS.
  */
 export function patternMatches(pattern: string, name: string): boolean {
   const [first = '', ...parts] = pattern.split('*')

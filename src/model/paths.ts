@@ -7,12 +7,12 @@ const PATH_CHARS = 1024
 const NAME_BYTES = 255
 
 /**
- * Checks that a path is relative and stays inside its folder on every system.
+ * Checks that a path is relative and cannot escape its directory on any OS.
  * @returns the path in NFC
  * @throws NS_E_PATH_UNSAFE
  */
 export function checkRelativePath(path: string): string {
-  // the time for that grows with the square of the length, and no character has more than four
+  // normalization is quadratic, and shrinks a path by at most a factor of four
   const normal = path.length > 4 * PATH_CHARS ? path : path.normalize('NFC')
   const problem = pathProblem(normal)
   if (problem === undefined) return normal
@@ -21,7 +21,7 @@ export function checkRelativePath(path: string): string {
   })
 }
 
-/** What is wrong with a path; undefined when it is relative and stays inside its folder on every system. */
+/** Why a path is unsafe; undefined if it is relative and cannot escape its directory on any OS. */
 export function pathProblem(path: string): string | undefined {
   if (path === '') return 'is empty'
   if (path.length > PATH_CHARS) return `has ${path.length} characters, ${PATH_CHARS} are allowed`
@@ -30,7 +30,7 @@ export function pathProblem(path: string): string | undefined {
     return 'contains characters that are not allowed in a file name'
   for (const name of path.split('/')) {
     if (name === '' || name === '.' || name === '..') return `has a part that is not a name ("${name}")`
-    // counting takes long, and no character of a text takes more than three
+    // fast path: a UTF-16 code unit takes at most three bytes
     if (3 * name.length > NAME_BYTES && Buffer.byteLength(name) > NAME_BYTES)
       return `has a name longer than ${NAME_BYTES} bytes`
   }
@@ -43,20 +43,20 @@ export function comparePaths(a: string, b: string): number {
 }
 
 /**
- * One spelling, in capitals, for all paths that some disk takes for the same: that of a Mac finds "manifest.json" as
- * "MANIFEſT.JSON" too, and those of Windows drop dots and blanks at the end of a name.
+ * Folds paths that some file system treats as equal to one uppercase form. macOS opens "manifest.json" as
+ * "MANIFEſT.JSON", and Windows drops trailing dots and spaces.
  */
 export function anySpelling(path: string): string {
   const folded = path.normalize('NFD').toLowerCase().toUpperCase()
   return folded.replaceAll(/(?<=[^. /\\])[. ]+(?=$|[/\\])/g, '')
 }
 
-/** Disks of Windows give each name with a dot at its start a second one, such as GIT~1. */
+/** Windows 8.3 aliases of dotfiles, such as GIT~1. */
 const SHORT_NAME = /^[^.]{1,6}~\d[. ]*$/
 
 /**
- * Whether a name in a path begins with a dot. Such files are keys, settings and history: none is meant for others, and
- * shells and other programs obey some without being asked.
+ * True if any path component is a dotfile. These hold private keys, settings and history, and some are auto-loaded by
+ * shells and other tools.
  */
 export function isHidden(path: string): boolean {
   return path
@@ -65,17 +65,17 @@ export function isHidden(path: string): boolean {
 }
 
 /**
- * Whether other programs obey a file without being asked: a hidden one, or one whose name a `*` in a command hands over
- * as an option. Of tar, for one, some options run programs. Names like `-0.5.txt` are numbers.
+ * True if other programs may act on a file unasked: a dotfile, or a name that a glob turns into an option (wildcard
+ * injection, as with tar). Numbers like `-0.5.txt` are exempt.
  */
 export function isObeyed(path: string): boolean {
   return isHidden(path) || path.split(/[/\\]/).some(name => /^-(?!\d+([._][\w.-]*)?$)/.test(name))
 }
 
 /**
- * The name under which a stranger's file is kept. Git takes any folder with a HEAD for a repository, and runs programs
- * that the settings there name: as soon as one enters the folder, where the prompt of the shell asks it. And
- * "git init" adds the HEAD to a .git that it finds. Unzip drops an ending like ";1", and Windows dots and blanks.
+ * Defuses Git metadata in an untrusted path. Git treats any directory with a HEAD as a repository and runs programs
+ * from its config, even from a shell prompt; "git init" completes an existing .git. Allows for unzip dropping ";1" and
+ * Windows dropping trailing dots and spaces.
  */
 export function keptName(path: string): string {
   return path.replaceAll(/(?<=^|[/\\])(HEAD(?![. ]*[/\\])|\.git)(?=[. ]*(;\d*)?($|[/\\]))/gi, '$1.off')

@@ -111,7 +111,7 @@ export type ReasonCode = (typeof REASON_CODES)[number]
 
 export interface Reason {
   readonly code: ReasonCode
-  /** for people, with the figures compared */
+  /** human-readable, with the compared values */
   readonly text: string
 }
 
@@ -121,10 +121,10 @@ export function reason(code: ReasonCode, text: string): Reason {
 
 const GAP = ' … '
 
-/** A text may quote megabytes of what a user, an app or a server said. No node takes a message with so much. */
+/** Elides the middle of a long text. It may quote megabytes of external output, which peers would reject. */
 export function shortened(text: string, most: number = LIMITS.reasonChars): string {
   if (text.length <= most) return text
   const half = Math.floor((most - GAP.length) / 2)
-  // a copy, as what was cut out of a text keeps all of it in memory
+  // copy, because a sliced string retains its parent
   return structuredClone(text.slice(0, half) + GAP + text.slice(-half))
 }

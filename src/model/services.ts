@@ -21,9 +21,9 @@ export interface Store {
 export interface PutOptions {
   /** SHA-256 the content must have, else NS_E_BLOB_CORRUPT and nothing is stored */
   readonly expect?: string
-  /** most bytes to accept, else NS_E_TOO_LARGE and nothing is stored; unlimited by default */
+  /** size limit; beyond it, NS_E_TOO_LARGE and nothing is stored. Default: unlimited */
   readonly maxBytes?: number
-  /** Told the hash before the content gets its place, which waits for it: to lock it against deletion. */
+  /** Awaited before the blob is committed, so that the caller can lock it against deletion. */
   readonly lock?: (sha256: string) => Promise<void>
   readonly signal?: AbortSignal
 }
@@ -33,9 +33,9 @@ export type FileContent = Uint8Array | HostContent
 
 interface HostContent {
   readonly hostPath: string
-  /** it is in a store of Nightshift: tasks get links to it, for which its permissions change */
+  /** in a Nightshift store: tasks get hard links to it, which changes its permissions */
   readonly isStored?: true
-  /** a user named it, so another one may put a link in its place */
+  /** a user-supplied path, which another user could swap for a symlink (TOCTOU) */
   readonly isNamed?: true
 }
 
@@ -61,14 +61,14 @@ export interface DurableBlobStore extends BlobStore {
   sync: () => Promise<void>
 }
 
-/** A store that can begin to work with content before it has copied it. */
+/** A store that can serve content before copying it. */
 export interface BorrowingStore extends DurableBlobStore {
   /**
-   * Takes a file of this machine as content, without reading it. Only who may write to the folder `lent` of this
-   * coordinator can put a file there, which is its own user: no other can name a file to it.
-   * @param name in that folder
-   * @param file.changed its time of change when it was put there
-   * @throws NS_E_BLOB_MISSING when it cannot be read, or is not as it was then
+   * Registers a local file as content without reading it. It must be in the coordinator's `lent` directory, which only
+   * its OS user can write.
+   * @param name within that directory
+   * @param file.changed its change time when it was placed there
+   * @throws NS_E_BLOB_MISSING if it is unreadable or has changed
    */
   readonly lend: (name: string, file: BlobRef & { readonly path: string; readonly changed: string }) => Promise<void>
   /** Makes a file that was lent under a provisional key available by its hash too. */
@@ -78,13 +78,13 @@ export interface BorrowingStore extends DurableBlobStore {
    * @throws NS_E_INPUT_UNREADABLE when a lent file has changed
    */
   readonly pathOf: (sha256: string) => Promise<string | undefined>
-  /** Copies content now if it was not yet. */
+  /** Copies borrowed content into the store. */
   readonly copy: (sha256: string) => Promise<void>
   /** Copies, in the background, the chunks that an earlier release stored as parts of other content. */
   readonly copyParts: () => void
-  /** All content that is here, borrowed or not. What comes or goes meanwhile may be missing. */
+  /** All hashes, including borrowed content. May miss concurrent changes. */
   readonly hashes: () => AsyncIterable<string>
-  /** Parts that are still borrowed from this content go with it, but those that are needed are copied first. */
+  /** Also deletes parts borrowed from this content, after copying those still needed. */
   readonly delete: (sha256: string, isNeeded?: (part: string) => boolean) => Promise<void>
 }
 

@@ -42,15 +42,15 @@ export function jobFinal(state: JobState): boolean {
 }
 
 /**
- * - PENDING: there is no attempt
- * - ACTIVE: there are attempts, or results without a decision
- * - VERIFIED: a result is accepted; its files are fetched, or it is not paid yet
- * - DECIDED: the result is paid. When its worker is caught while the job runs, a new chunk takes its place
+ * - PENDING: no attempt
+ * - ACTIVE: has attempts or undecided results
+ * - VERIFIED: a result is accepted, but not yet fetched or paid
+ * - DECIDED: paid. Replaced by a new chunk if its worker is penalized while the job runs
  * - FAILED: the app fails on this chunk on every worker
  */
 export type ChunkState = 'PENDING' | 'ACTIVE' | 'VERIFIED' | 'DECIDED' | 'FAILED'
 
-/** How far a chunk is, in words for people: `checking` is a result that does not count yet. */
+/** User-facing chunk states. `checking` means that a result is not yet accepted. */
 export const CHUNK_STEPS = ['waiting', 'running', 'checking', 'done', 'failed'] as const
 
 const CHUNK_TRANSITIONS: Transitions<ChunkState> = {
@@ -84,13 +84,13 @@ const LOST = ['DECLINED', 'EXPIRED', 'FAILED', 'REJECTED', 'RECALLED', 'REVOKED'
 
 const ATTEMPT_TRANSITIONS: Transitions<AttemptState> = {
   LEASED: ['RUNNING', 'COMMITTED', ...LOST],
-  // reference runs are shown without a commitment
+  // reference runs skip the commitment
   RUNNING: ['COMMITTED', 'REVEALED', ...LOST],
   COMMITTED: ['REVEALED', ...LOST],
   REVEALED: ['VERIFIED', ...LOST],
   // REVEALED again when a late result contradicts it
   VERIFIED: ['SETTLED', 'REVEALED', ...LOST],
-  // the pay stays when its worker is caught later
+  // a worker that is penalized later keeps its pay
   SETTLED: ['REVOKED'],
   DECLINED: [],
   EXPIRED: [],
@@ -119,7 +119,7 @@ type Transitions<S extends string> = Readonly<Record<S, readonly S[]>>
 
 /**
  * Returns the new state.
- * @throws NS_E_INTERNAL for a move that does not exist: always a defect
+ * @throws NS_E_INTERNAL for an illegal transition
  */
 function move<S extends string>(what: string, transitions: Transitions<S>, from: S, to: S): S {
   if (!transitions[from].includes(to))

@@ -10,7 +10,7 @@ import type { MachineTools, ToolNeeds } from './machine-tools.ts'
 import type { FileContent, Random } from './services.ts'
 import type { GpuRequest } from './gpu.ts'
 
-/** Memory of an app that asks for less, or for none. Its interpreter can take as much again. */
+/** Minimum memory limit of an app. Its interpreter can use as much again. */
 export const LEAST_MEMORY_MIB = 512
 
 /** Bounds of one task. The executor enforces them while the task runs. */
@@ -31,7 +31,7 @@ export interface InputFile {
   /** relative, `/`-separated, already checked */
   readonly path: string
   readonly size: number
-  /** or what reads it when its turn comes, for one of very many files */
+  /** a function loads it lazily, for very many files */
   readonly content: FileContent | (() => Promise<FileContent>)
 }
 
@@ -39,33 +39,33 @@ export async function readContent({ content }: Pick<InputFile, 'content'>): Prom
   return typeof content === 'function' ? await content() : content
 }
 
-/** Environment variables with the folders of a task. */
+/** Environment variables that name a task's directories. */
 type InputDirectory = 'SOURCE_DIR' | 'TASK_DIR' | 'TASK_RESULTS_DIR'
 type OutputDirectory = 'CHUNKS_DIR' | 'TASK_RESULTS_DIR' | 'OUTPUT_DIR'
 
-/** Of an environment. */
+/** Environment variables. */
 export type Variables = Readonly<Record<string, string>>
 
 /** One run of one block. */
 export interface Task {
-  /** unique on this node; part of labels, folder names and logs */
+  /** unique on this node; used in labels, directory names and logs */
   readonly id: string
   readonly kind: BlockKind
   readonly platform: Platform
-  /** file to run, relative to the app folder */
+  /** file to run, relative to the app directory */
   readonly entrypoint: string
-  /** files of the app folder, the read-only working directory of the task */
+  /** files of the app directory, the task's read-only working directory */
   readonly bundle: readonly InputFile[]
-  /** stands for the bundle, a key for caches */
+  /** cache key of the bundle */
   readonly bundleKey: string
   readonly input: { readonly directory: InputDirectory; readonly files: readonly InputFile[] }
-  /** folder whose files are the result */
+  /** directory whose files are the result */
   readonly output: OutputDirectory
-  /** further variables; the executor adds the folders */
+  /** extra variables; the executor adds the directories */
   readonly env: Variables
   /** further files, each with a variable of its own, e.g. RESULTS_INDEX */
   readonly extraFiles?: Readonly<Record<string, InputFile>>
-  /** further folders to read, each with a variable of its own */
+  /** extra read-only directories, by variable name */
   readonly extraInputs?: Readonly<Record<string, readonly InputFile[]>>
   readonly limits: Limits
   /** a persistent `USER_CACHE_DIR`, shared by tasks with the same key; default: a temporary one */
@@ -101,7 +101,7 @@ export interface SandboxDirs {
 /** Reads what a running sandbox has used since its start. */
 export type UsageProbe = () => Promise<{ cpuMs: number; peakBytes: number; oomKilled: boolean }>
 
-/** What a task needs of the machine whose own programs it calls. */
+/** Requirements of a task on the host platform. */
 export interface HostTask extends ToolNeeds {
   readonly network: Network
   readonly gpus?: GpuRequest
@@ -112,7 +112,7 @@ export interface HostTask extends ToolNeeds {
 export interface ContainerTask {
   readonly image: Image
   readonly network: Network
-  /** it reaches all that the machine reaches, as an app of its owner. Only a worker says so */
+  /** the owner's app, with unrestricted network access; set only by the worker */
   readonly isOwn?: boolean
   /** name of an OCI runtime, e.g. `runsc`; default: that of the engine */
   readonly runtime?: string
@@ -142,9 +142,9 @@ export interface TaskIo {
   readonly signal: AbortSignal
   /** default: always open */
   readonly gate?: RunGate
-  /** most cores that it may use at the moment; default: as many as it asks for */
+  /** current core limit; default: as requested */
   readonly cores?: () => number
-  /** told of the processor time that it takes, as no sandbox quite holds it to its cores */
+  /** reports CPU time used, since no sandbox enforces the core limit exactly */
   readonly onCpu?: (ms: number) => void
   /** on host and docker: called when the sandbox has started */
   readonly onStart?: (probe: UsageProbe) => void
@@ -190,7 +190,7 @@ export interface FailedOutcome {
   readonly ok: false
   readonly failureClass: FailureClass
   readonly code: FailureCode
-  /** a sentence for people, with the figures compared */
+  /** human-readable, with the measured value and the limit */
   readonly message: string
   readonly exitCode?: number
   readonly usage: Usage
@@ -224,11 +224,11 @@ export interface Executor {
   selfTest: (signal: AbortSignal) => Promise<void>
   run: (task: Task, io: TaskIo) => Promise<TaskOutcome>
   /**
-   * Fetches the image of a container before its task takes a place: it may never come.
-   * @param from whom the work for it is charged to: the coordinator that gives it, or its host
-   * @param sender that coordinator: others, also at its host, neither wait for what it sends nor have a right to it
-   * @param isTrusted whether job and app are the owner's; only then an engine gets the original layers
-   * @returns what lets the image go, or why there is none
+   * Fetches a container image before its task occupies a slot, since it may never arrive.
+   * @param from who is charged for the work: the coordinator or its host
+   * @param sender the coordinator; no other, even on its host, waits for its download or may use it
+   * @param isTrusted whether job and app are the owner's; only then does the engine get the original layers
+   * @returns a release function, or the failure
    */
   fetchImage?: (
     image: Image,
@@ -239,9 +239,9 @@ export interface Executor {
   ) => Promise<(() => void) | FailedOutcome>
   /** What its tasks can call on this machine; only on platform host. */
   tools?: () => Promise<MachineTools>
-  /** Starts one sandbox for an app, unless there is one: a task is likely to come soon. The hash is only a hint. */
+  /** Prewarms one sandbox for a likely task. The hash is only a hint. */
   expectTask?: (appHash: string) => Promise<void>
-  /** Releases what it keeps ready for the next tasks (`true`), or keeps as much of that as is lent now. */
+  /** Releases prewarmed resources (`true`), or sizes them to the capacity currently lent. */
   setResting?: (resting: boolean) => Promise<void>
   /** Ends all tasks and releases everything. */
   close: () => Promise<void>
@@ -265,13 +265,13 @@ export function attemptKey(id: AttemptId): string {
   return `${id.jobId}/${id.chunk}/${id.epoch}`
 }
 
-/** The attempt that `attemptKey` has named. */
+/** Inverse of `attemptKey`. */
 export function parseAttempt(key: string): AttemptId {
   const [jobId = '', chunk = '', epoch = ''] = key.split('/')
   return { jobId, chunk: Number(chunk), epoch: Number(epoch) }
 }
 
-/** The name of an attempt for people, unique on its node. */
+/** Human-readable attempt name, unique on its node. */
 export function taskId(id: AttemptId): string {
   return `${chunkTaskId(id)}-${id.epoch}`
 }

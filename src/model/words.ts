@@ -1,6 +1,6 @@
 import type { AttemptState, JobState } from './states.ts'
 
-/** The states of a job in words. JSON has their names. */
+/** Display labels of job states. JSON uses the enum names. */
 const JOB: Readonly<Record<JobState, string>> = {
   SUBMITTED: 'accepted',
   PARTITIONING: 'cutting the input',
@@ -37,7 +37,7 @@ export function attemptStateText(state: string): string {
   return ATTEMPT[state as AttemptState] ?? state.toLowerCase()
 }
 
-/** The state that is shown as `text`; its name is taken too. */
+/** Inverse of `attemptStateText`; also accepts the enum name. */
 export function attemptStateOf(text: string): string {
   return Object.entries(ATTEMPT).find(([, shown]) => shown === text.toLowerCase())?.[0] ?? text
 }

@@ -13,7 +13,7 @@ export const UNVERIFIABLE = reason(
   'the app gave different results in two runs on the coordinator, so results of workers cannot be verified'
 )
 
-/** Why the job's level of trust leaves this worker out. */
+/** Why the job's trust level excludes this worker. */
 export function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
   if (state.config.ownOnly === true && !state.ownMachines.has(worker))
     return reason(
@@ -26,7 +26,7 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
   if (job.record.spec.app.manifest.determinism === 'none' && !isTrusted) {
     return reason(
       'NOT_TRUSTED',
-      'results of the app differ each time (determinism "none"), so that strangers cannot be checked: ' +
+      'results of the app differ each time (determinism "none"), so untrusted workers cannot be verified: ' +
         'name workers with "coordinator --trust <peer>"'
     )
   }
@@ -62,8 +62,8 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
 }
 
 /**
- * True where a wrong result would wait for good to be checked, and its worker would never be caught. Without the
- * platform such a job is not accepted at all.
+ * True if the result checker cannot run here, so a wrong result would stay unchecked forever. If the platform itself
+ * is missing, submission already fails.
  */
 function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   const { app, config } = job.record.spec

@@ -6,7 +6,7 @@ import type { CoordinatorState, WorkerView } from '../coordinator/state.ts'
 
 // Results of some apps are the same bit by bit only on machines of one numeric class.
 
-/** True where equal bytes are right and others wrong. */
+/** True if results are verified by byte equality. */
 export function comparesBytes({ record }: Job): boolean {
   const { determinism } = record.spec.app.manifest
   return determinism === 'bitwise' || determinism === 'class'
@@ -26,7 +26,7 @@ export function comparesByClass({ record }: Job): boolean {
   return record.spec.app.manifest.determinism === 'class'
 }
 
-/** The numeric class a worker runs this job's app in. All have the same one where results of all machines compare. */
+/** A worker's numeric class for this job; empty if results are comparable across all machines. */
 export function workerClass(job: Job, worker: WorkerView): string {
   return relevantPart(job, worker.offer?.numericClass)
 }
@@ -54,7 +54,7 @@ export function isComparable(chunk: Chunk, numericClass: string): boolean {
   return begun === undefined || begun === numericClass
 }
 
-/** The same for a worker. One that has rejected the coordinator for its debts makes no offer, and may be of any. */
+/** `isComparable` for a worker. One without an offer, as after rejecting the coordinator for debt, fits any class. */
 export function fitsClassOf(job: Job, chunk: Chunk, worker: WorkerView): boolean {
   return worker.offer === undefined || isComparable(chunk, workerClass(job, worker))
 }

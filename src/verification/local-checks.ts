@@ -6,9 +6,9 @@ import { parseAttempt } from '../model/task.ts'
 import { coordinatorClass, isVerifiable, provedNondeterministic } from './comparability.ts'
 import { fixedReplicas } from './policy.ts'
 
-/** What the coordinator does itself at a time: chunks that it runs, and result checkers. Each user has so many. */
+/** Concurrent reference runs and result checks per user. */
 const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
-/** Users for whom it does so at the same time: a run may take a day, and jobs of others must not wait for it. */
+/** Users served concurrently: one user's run may take a day and must not block others. */
 const USERS_AT_ONCE = 4
 
 /** Whether the coordinator may run one more chunk of this job now. */
@@ -41,7 +41,7 @@ export function canRunReference(state: CoordinatorState, job: Job, numericClass?
   )
 }
 
-/** Without them each reference run would fail, and with it the chunk: one wrong result would end the job. */
+/** Without the GPUs, every reference run would fail its chunk, so one wrong result would end the job. */
 function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { needs }: Job): boolean {
   const wanted = needs.gpus.length > 0 ? needs.gpus : needs.gpuCount
   if (wanted === 0) return true
@@ -49,7 +49,7 @@ function hasGpus({ config: { gpus = [], containers } }: CoordinatorState, { need
   return obstacle === undefined && pickGpus(gpus.filter(isLendable), wanted) !== undefined
 }
 
-/** The same goes for the internet, and for a container runtime that the app names. */
+/** Like `hasGpus`, for network access and the app's container runtime. */
 function hasContainers({ config: { containers } }: CoordinatorState, { needs: { network, runtime } }: Job): boolean {
   const hasRuntime = runtime === '' || containers?.runtimes.includes(runtime) === true
   return hasRuntime && (network === 'none' || containers?.egress === true)
@@ -61,8 +61,8 @@ function hasTools({ tools }: CoordinatorState, { needs }: Job): boolean {
 }
 
 /**
- * True for jobs whose chunks this coordinator runs itself, beside trusted workers if there are any: strangers may not
- * see them, or could not be checked.
+ * True if the coordinator runs the job's chunks, alongside any trusted workers, because untrusted ones may not see
+ * them or cannot be verified.
  */
 export function runsHere(state: CoordinatorState, job: Job): boolean {
   const {

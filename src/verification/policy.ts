@@ -55,7 +55,7 @@ export function decidesItsClass({ state, now }: Turn, job: Job, worker: string):
   return policy === 'trusted' || (policy === 'audited' && !comparesByClass(job))
 }
 
-/** Leases a worker may have ahead by its reputation: a newcomer shows one result before it gets two. */
+/** Lease limit by reputation: an unproven worker gets one, plus one per pass. */
 export function leasesByReputation(turn: Turn, job: Job, worker: string): number {
   if (verificationPolicy(turn.state, job, worker, turn.now) !== 'probation') return Infinity
   return 1 + passesFor(turn.state, job, worker, turn.now)

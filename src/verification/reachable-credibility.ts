@@ -9,8 +9,7 @@ import { badChance } from './rules/worker-reputation.ts'
 import { isProven, passesFor } from './trust.ts'
 
 /**
- * How credible a result can become that these workers agree on, in the numeric class where that is highest. 1 where a
- * reference run can decide.
+ * Highest credibility these workers can reach by agreeing within one numeric class; 1 if a reference run can decide.
  */
 export function reachableCredibility(
   state: CoordinatorState,

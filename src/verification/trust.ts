@@ -20,21 +20,20 @@ export function reputationOf(state: CoordinatorState, worker: string): WorkerRep
 }
 
 /**
- * True for this coordinator itself, its owner's machines, and peers the owner named, while no strike counts against
- * them.
- * @param user whose jobs it is about: an app of another member may lie about its workers
+ * True for this coordinator, and for own and allowlisted workers without a strike.
+ * @param user the job's user; strikes from other members' apps are ignored
  */
 export function isTrusted(state: CoordinatorState, worker: string, now: number, user = state.config.user): boolean {
   if (worker === state.self) return true
   return isNamed(state, worker) && !isStruckFor(reputationOf(state, worker), now, user)
 }
 
-/** True for the owner's own machines, and peers the owner named. */
+/** True for own and allowlisted workers. */
 export function isNamed({ ownMachines, config }: CoordinatorState, worker: string): boolean {
   return ownMachines.has(worker) || config.trusted.has(worker)
 }
 
-/** Who says so when results of this job are wrong. */
+/** The accuser for wrong results in this job. */
 export function accuserIn({ config }: CoordinatorState, { record: { user, spec } }: Job): string {
   return accuserOf({ user, app: spec.app.manifest.name }, config.user)
 }
@@ -45,8 +44,8 @@ export function isStruck(state: CoordinatorState, { record }: Job, worker: strin
 }
 
 /**
- * Verified results of a worker for the job's app since its last wrong one, as far as its host allows.
- * @param host where it gave the result in question, as it may have left; default: where it is
+ * A worker's passes for the job's app, capped by any penalty on its host.
+ * @param host its host at the time of the result; default: the current one
  */
 export function passesFor(
   state: CoordinatorState,
@@ -78,7 +77,7 @@ export function reputationLevelOf(
   )
 }
 
-/** True for workers whose chunks need no second run at once. */
+/** True for trusted and established workers, whose chunks need no immediate replica. */
 export function isProven(state: CoordinatorState, job: Job, worker: string, now: number, host?: string): boolean {
   const level = reputationLevelOf(state, job, worker, now, host)
   return level === 'trusted' || level === 'established'

@@ -16,18 +16,15 @@ import { billingOf, billingPolicy } from './policy.ts'
 import { askedPrice } from './prices.ts'
 import { releaseUnused } from './settlement.ts'
 
-// A lease holds the pay of the longest run, and a stranger can sit on it for that long. So half of a job's money is
-// open to all, and the other half is shared among more hosts than may cheat together.
+// A lease holds the pay for the longest possible run, and an untrusted worker can tie it up that long. So half of a
+// job's funds is open to all, and the rest is rationed among more hosts than can collude.
 
-/** True when there is money for another chunk of this worker. The owner's own machines need none. */
+/** True if the job can fund another chunk for this worker. Own workers need no funds. */
 export function canAfford(turn: Turn, job: Job, award: Award): boolean {
   return !billingPolicy(turn.state, job, award.worker).usesEscrow || moneyFor(turn, job, award) !== undefined
 }
 
-/**
- * True while there is money for no more than half of the hosts. Those that cheat together can ask nothing, and would be
- * left to check each other.
- */
+/** True if the job can afford at most half the hosts. A coalition could bid zero and be left to verify itself. */
 export function affordsTooFew(turn: Turn, job: Job): boolean {
   const { state } = turn
   const all = workersThere(state, job)
@@ -41,12 +38,12 @@ export function affordsTooFew(turn: Turn, job: Job): boolean {
   return 2 * independentAmong(afforded) <= independentAmong(all)
 }
 
-/** Frees what can be freed when a worker has to wait for money. True when there was any. */
+/** Releases surplus holds if a worker is waiting for funds. Returns true if any were released. */
 export function findMoney(turn: Turn, job: Job): boolean {
   return [...job.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
 }
 
-/** What the next lease of this worker agrees on. Where the money does not last for the longest run, what there is. */
+/** Payment terms for the worker's next lease, capped at the available funds. */
 export function agreementFor(turn: Turn, job: Job, award: Award): Required<AgreedPay> {
   if (!billingPolicy(turn.state, job, award.worker).usesEscrow) return longestRun(job, award, MOST_UNITS)
   const agreed = longestRun(job, award)
@@ -54,12 +51,12 @@ export function agreementFor(turn: Turn, job: Job, award: Award): Required<Agree
   return money < agreed.price ? limited(agreed, money) : agreed
 }
 
-/** A worker is paid at the rate it asked for as long as a task may run, within the most that one chunk may cost. */
+/** Pay at the bid rate for a full task timeout, capped at the maximum chunk price. */
 function longestRun({ record }: Job, { price, estimatedMs }: Award, limit = record.maxPrice) {
   return agreedPay(price, estimatedMs, record.spec.config.taskTimeout * 1000, price > limit ? price : limit)
 }
 
-/** The most that the next lease of this worker may hold, units; undefined when it has to wait. */
+/** Maximum hold for the worker's next lease, in units; undefined if it must wait. */
 function moneyFor(turn: Turn, job: Job, award: Award): bigint | undefined {
   const { ledger, workers } = turn.state
   const funds = fundsOf(turn, job)
@@ -75,14 +72,14 @@ function moneyFor(turn: Turn, job: Job, award: Award): bigint | undefined {
 }
 
 interface Shares {
-  /** what is held for the runs under way at each host; results that wait to be compared are no reason to wait */
+  /** holds of running attempts by host; results awaiting comparison do not count */
   readonly held: ReadonlyMap<string, bigint>
   readonly total: bigint
-  /** among how many hosts the money is shared */
+  /** number of hosts that share the funds */
   readonly shares: number
 }
 
-/** All workers of a job are asked about in one turn, and the answer changes only with the ledger. */
+/** Cached per turn: every worker is queried, and shares change only with the ledger. */
 const lastShares = new WeakMap<Job, { readonly turn: Turn; readonly seq: number; readonly shares: Shares }>()
 
 function sharesOf(turn: Turn, job: Job): Shares {
@@ -106,7 +103,7 @@ function countShares({ state }: Turn, job: Job): Shares {
     participants(state, job).filter(({ peer }) => billingPolicy(state, job, peer).usesEscrow)
   )
   const beyondCoalition = Math.min(hosts, Math.max(2, Math.floor(COALITION * hosts) + 1))
-  // the next run may be late, and need a copy
+  // +1 for a speculative copy of the next run
   const runs = held.size + Math.max(1, executionsWanted(job)) + 1
   return { held, total, shares: Math.max(1, Math.min(beyondCoalition, runs)) }
 }

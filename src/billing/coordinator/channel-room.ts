@@ -5,13 +5,12 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 
-// Each key that was ever paid stays in memory, with its last receipt and all that it has not acknowledged. A stranger
-// can take a new key for every few results, and a member can give it any number of chunks. So the keys of a host share
-// some room, which comes back slowly.
+// Every key ever paid keeps its last and its unacknowledged receipts in memory. An untrusted peer can rotate keys and
+// a member can feed it unlimited chunks, so the keys of a host share a slowly refilling memory quota.
 
-/** The time in which a byte of it comes back, milliseconds: about 8 MiB a day. */
+/** Refill rate: about 8 MiB a day. */
 const MS_PER_BYTE = 10
-/** What a key, a receipt, and a result in it take, roughly. */
+/** Approximate memory use per item. */
 const BYTES = { key: 600, receipt: 1200, hold: 100 } as const
 
 function bytesOfChannel(channel: PayerChannel | undefined): number {
@@ -21,7 +20,7 @@ function bytesOfChannel(channel: PayerChannel | undefined): number {
   return BYTES.key + BYTES.receipt * receipts.length + BYTES.hold * (coversOf(receipts) + owed.length)
 }
 
-/** To be called before a channel takes the place of the one there is: what it takes more, or less, is its host's. */
+/** Charges a channel's change in size to its host. Call before replacing the stored channel. */
 export function countChannel({ state, now, hostsPaid }: Turn, channel: PayerChannel): void {
   const host = hostsPaid.get(channel.payee) ?? state.workers.get(channel.payee)?.network
   if (host === undefined) return
@@ -31,10 +30,10 @@ export function countChannel({ state, now, hostsPaid }: Turn, channel: PayerChan
 
 const NO_ROOM = reason(
   'NO_ANSWER',
-  'keys of its host have left too many receipts here: it gets work again when they acknowledge these, or in some days'
+  'its host has too many receipts stored here: work resumes once they are acknowledged, or in a few days'
 )
 
-/** Why a worker gets no work for now. Keys that have earned much cannot be many, and do not wait for the others. */
+/** Why a worker is over quota, if it is. Keys with substantial earnings are necessarily few, and exempt. */
 export function noRoomForChannel(state: CoordinatorState, worker: WorkerView, now: number): Reason | undefined {
   const until = worker.network === undefined ? 0 : (state.channelsUntil.get(worker.network) ?? 0)
   if (until - now <= LIMITS.receiptBytes * MS_PER_BYTE) return undefined

@@ -16,11 +16,10 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { checkLimit, countSpending, limitLeft, limitRemedy, limitText } from './monthly-limit.ts'
 import { hasFreeWorkers } from './policy.ts'
 
-// Each user has a purse: an account in the ledger, and what workers have earned here that the operator has linked to
-// the user. A job takes money out of it when its chunks are leased: what the chunks left are estimated to cost, and
-// more as it goes, within its budget. A job that waits takes nothing.
+// A user's funds are their ledger account plus the earnings of workers linked to them. A job moves funds into escrow
+// only when chunks are leased: the estimated remaining cost, then more as needed, within its budget.
 
-/** Units that may still be spent on a job: what it has taken and not used, and what it may take. */
+/** Units the job can still spend: unused escrow plus what it may withdraw. */
 export function fundsOf(turn: Turn, job: Job): bigint {
   return available(escrowOf(turn.state, job)) + takeable(turn, job)
 }
@@ -29,13 +28,13 @@ function escrowOf({ ledger }: CoordinatorState, { record }: Job) {
   return ledger.account(escrowAccount(record.id))
 }
 
-/** The accounts that pay for a user's jobs, in this order. */
+/** The accounts that fund a user's jobs, in withdrawal order. */
 function purseAccounts({ ledger, contributors }: CoordinatorState, user: string): readonly Account[] {
   const workers = [...contributors].filter(([, owner]) => owner === user).map(([worker]) => peerAccount(worker))
   return [userAccount(user), ...workers].map(id => ledger.account(id))
 }
 
-/** Units that a user has for jobs. */
+/** Units available for a user's jobs. */
 export function purseOf(state: CoordinatorState, user: string): bigint {
   return purseAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
 }
@@ -47,16 +46,16 @@ function takeable(turn: Turn, job: Job): bigint {
   return limits.reduce((least, limit) => (limit < least ? limit : least), left)
 }
 
-/** The part of its budget that a job has neither spent nor taken. */
+/** Budget that is neither spent nor in escrow. */
 function budgetLeft(state: CoordinatorState, job: Job): bigint {
   const { budget, spent, ownWork } = job.record
   return budget - (spent - ownWork) - balance(escrowOf(state, job))
 }
 
-/** What is taken beyond the estimate, so that a job need not come back for every chunk that takes longer. */
+/** Margin over the estimate, so that not every slow chunk needs a withdrawal. */
 const MARGIN_PERCENT = 125n
 
-/** Takes money for a lease out of the purse, and with it what the rest of the job is estimated to cost. */
+/** Moves the price of a lease into escrow, along with the job's estimated remaining cost. */
 export function takeFunds(turn: Turn, job: Job, price: bigint): void {
   const { state } = turn
   const there = available(escrowOf(state, job))
@@ -84,9 +83,8 @@ function withdrawals(state: CoordinatorState, { record }: Job, amount: bigint): 
 }
 
 /**
- * Refuses a job for which there is no money, now or soon. Own machines need no money.
- * @throws NS_E_FUNDS when the purse is empty or the user's month is spent, or there is less than the budget that the
- *   submitter named
+ * Rejects a job that cannot be funded. Own workers need no funds.
+ * @throws NS_E_FUNDS if the balance or the monthly limit is exhausted, or below an explicit budget
  */
 export function checkFunds(turn: Turn, job: Job): void {
   const { state } = turn
@@ -102,17 +100,17 @@ export function checkFunds(turn: Turn, job: Job): void {
   throw new NightshiftError(
     'NS_E_FUNDS',
     `the job may cost ${formatByc(record.budget)} BYC, ` +
-      `and the purse has ${formatByc(there)} BYC${takenByJobs(state, record)}`,
+      `and the account has ${formatByc(there)} BYC${takenByJobs(state, record)}`,
     { remedy: `lower --budget, or ${whatHelps(state, record)}` }
   )
 }
 
 function whatHelps({ config }: CoordinatorState, { user }: JobRecord): string {
-  return `fill the purse with "nightshift wallet topup AMOUNT${user === config.user ? '' : ` --user ${user}`}"`
+  return `add funds with "nightshift wallet topup AMOUNT${user === config.user ? '' : ` --user ${user}`}"`
 }
 
 function emptyPurse(state: CoordinatorState, record: JobRecord): string {
-  return `the purse is empty: it has ${formatByc(purseOf(state, record.user))} BYC${takenByJobs(state, record)}`
+  return `the account is empty: it has ${formatByc(purseOf(state, record.user))} BYC${takenByJobs(state, record)}`
 }
 
 function takenByJobs(state: CoordinatorState, { user }: JobRecord): string {
@@ -121,7 +119,7 @@ function takenByJobs(state: CoordinatorState, { user }: JobRecord): string {
   return taken === 0n ? '' : `; jobs have taken ${formatByc(taken)} BYC, and give back what they do not use`
 }
 
-/** Why there is no money for the next chunk of a job. */
+/** Why the job's next chunk cannot be funded. */
 export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   const { state } = turn
   const { user } = job.record
@@ -144,21 +142,21 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   )
 }
 
-/** The operator puts new money into a user's purse. Jobs that lack it go on by themselves. */
+/** Mints funds into a user's account. Jobs waiting for funds resume automatically. */
 export function topUp(
   turn: Turn,
   { user, amount, key, note = 'top-up' }: Extract<CoordinatorEvent, { kind: 'top-up' }>
 ): void {
-  if (amount <= 0n) throw new NightshiftError('NS_E_USAGE', 'only more than nothing can be added')
+  if (amount <= 0n) throw new NightshiftError('NS_E_USAGE', 'the amount must be positive')
   const { ledger } = turn.state
   turn.book({
-    // the number of an entry may be somebody's key
+    // separate prefixes: a caller's key could equal a sequence number
     key: key === undefined ? `top-up-after:${ledger.head.seq}` : CHOSEN_KEY + key,
     transfers: [{ kind: 'direct', debit: MINT, credit: userAccount(user), amount, ref: { note } }]
   })
 }
 
-/** What a worker earns here pays for the jobs of this user from now on; without a user, for none. */
+/** Makes a worker's earnings fund this user's jobs. Without a user, removes the link. */
 export function linkWorker(turn: Turn, worker: string, user?: string): void {
   const { contributors } = turn.state
   if (user === undefined) contributors.delete(worker)

@@ -4,7 +4,7 @@ import type { CoordinatorState, Spending } from '../../coordinator/state.ts'
 import { SPENDING } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 
-/** Months that are remembered. */
+/** Months of history kept. */
 const MOST_MONTHS = 24
 
 /** The calendar month, in UTC, as `2026-12`. */
@@ -12,7 +12,7 @@ const monthOf = (now: number): string => new Date(now).toISOString().slice(0, 7)
 
 const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(now)] ?? 0n
 
-/** @param units negative for money that comes back; a job may give back more than this month has cost */
+/** @param units negative for a refund, which may exceed this month's spending */
 function withSpending(spending: Spending, now: number, units: bigint): Spending {
   const sum = spentIn(spending, now) + units
   const months = Object.entries({ ...spending.months, [monthOf(now)]: sum > 0n ? sum : 0n })
@@ -24,12 +24,12 @@ export function spendingOf({ spending }: CoordinatorState, user: string): Spendi
   return spending.get(user) ?? { months: {} }
 }
 
-/** @param units negative for money that comes back */
+/** @param units negative for a refund */
 export function countSpending(turn: Turn, user: string, units: bigint): void {
   save(turn, user, withSpending(spendingOf(turn.state, user), turn.now, units))
 }
 
-/** @param limit units a month; undefined: none */
+/** @param limit units per month; undefined removes the limit */
 export function limitUser(turn: Turn, user: string, limit: bigint | undefined): void {
   const { months } = spendingOf(turn.state, user)
   save(turn, user, limit === undefined ? { months } : { months, limit })
@@ -40,7 +40,7 @@ function save(turn: Turn, user: string, spending: Spending): void {
   turn.write(SPENDING.put(user, spending))
 }
 
-/** Units that the limit of a user leaves for this month; undefined without a limit. */
+/** Units left of the user's monthly limit; undefined without a limit. */
 export function limitLeft({ state, now }: Turn, user: string): bigint | undefined {
   const spending = spendingOf(state, user)
   if (spending.limit === undefined) return undefined
@@ -48,7 +48,7 @@ export function limitLeft({ state, now }: Turn, user: string): bigint | undefine
   return left > 0n ? left : 0n
 }
 
-/** @throws NS_E_FUNDS when the user's limit leaves less than this for the month */
+/** @throws NS_E_FUNDS if `units` would exceed the user's monthly limit */
 export function checkLimit(turn: Turn, user: string, units: bigint): void {
   const left = limitLeft(turn, user)
   if (left === undefined || left >= units) return

@@ -4,7 +4,7 @@ import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { billingPolicy } from './policy.ts'
 
-/** The most one chunk may cost: the submitter's limit, else four times the suggested tariff within the budget. */
+/** Maximum chunk price: the submitter's limit, or four times the suggested tariff within the budget. */
 export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
   const { spec, maxPrice } = job.record
   if (spec.config.maxPrice !== undefined) return maxPrice
@@ -13,14 +13,14 @@ export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
 }
 
 /**
- * Own machines may ask any price, because it is not paid. That of others is for the announced time, which gives their
- * rate: the estimate may leap while the round is open.
+ * Price ceiling for one worker; none for own workers, which are not paid. Uses the announced duration, on which bids
+ * are based, because the estimate can jump during a round.
  */
 export function priceCeilingFor(state: CoordinatorState, job: Job, peer: string): bigint {
   return billingPolicy(state, job, peer).priceLimit(priceCeiling(job, job.announcedMs))
 }
 
-/** What a worker is likely to ask for a chunk, by its offer, units. */
+/** A worker's expected chunk price in units, derived from its offer. */
 export function askedPrice(state: CoordinatorState, job: Job, { peer, offer }: WorkerView): bigint {
   return billingPolicy(state, job, peer).cost(chunkPrice(job.needs, workMs(job), offer?.priceLevel ?? 1000))
 }

@@ -23,25 +23,19 @@ import {
 import type { Turn } from '../../coordinator/turn.ts'
 import { countChannel } from './channel-room.ts'
 
-/** Receipts that are not acknowledged are sent again after this long. */
+/** Retransmission interval for unacknowledged receipts. */
 const SEND_AGAIN_MS = 10_000
 
 export function channelOf(state: CoordinatorState, worker: string): PayerChannel {
   return state.channels.get(worker) ?? newPayerChannel(state.self, worker)
 }
 
-/**
- * True when a worker has a receipt of this coordinator that its ledger does not know. There are no leases and no
- * receipts until that is put right.
- */
+/** True if a worker holds a receipt that the ledger lacks. Leases and receipts stop until this is resolved. */
 export function ledgerIsBehind(state: CoordinatorState): boolean {
   return state.ahead.size > 0
 }
 
-/**
- * Issues receipts at the end of a turn, to every worker that was paid in it or has acknowledged the last one. They are
- * written in the batch that posts the pay.
- */
+/** Issues receipts to workers that were paid or sent an acknowledgement this turn, in the batch that posts the pay. */
 export function issueReceipts(turn: Turn): void {
   const { state } = turn
   for (const [worker, holds] of turn.posted) saveChannel(turn, owe(channelOf(state, worker), holds))
@@ -57,15 +51,15 @@ function issueAll(turn: Turn, worker: string): void {
     if (issued === undefined) return
     saveChannel(turn, channel)
     turn.write(UNACKED_RECEIPTS.put([worker, issued.receipt.seq], textsOf(issued)))
-    // one that has yet to greet may have a later receipt than an old copy of the ledger knows: the two would contradict
-    // each other, and it would never work for this coordinator again
+    // Before its handshake, a worker may hold a newer receipt than a restored ledger knows. Conflicting receipts would
+    // make it ban this coordinator.
     if (turn.state.workers.get(worker)?.greetedAt === undefined) continue
     turn.send(worker, { receipt: receiptToWire(issued) })
     noteSent(turn, worker)
   }
 }
 
-/** The worker has stored a receipt. An acknowledgement that does not fit is logged, and changes nothing. */
+/** Handles a receipt acknowledgement. An invalid one is logged and ignored. */
 export function onReceiptAck(turn: Turn, worker: string, wire: ReceiptAck): void {
   const before = channelOf(turn.state, worker)
   const ack = { seq: wire.seq, hash: hex(wire.hash), signature: hex(wire.signature) }
@@ -84,9 +78,8 @@ export function onReceiptAck(turn: Turn, worker: string, wire: ReceiptAck): void
 }
 
 /**
- * Sends the receipts a worker has not acknowledged after it reconnected, the same bytes as before. A worker that lost
- * its data is shown the last receipt it countersigned first.
- * @param has number of the highest receipt the worker says it has
+ * Resends unacknowledged receipts byte for byte. A worker that lost its data first gets the last one it countersigned.
+ * @param has highest sequence number the worker reports
  */
 export function resendReceipts(turn: Turn, worker: string, has: number): void {
   const { acked, unacked } = channelOf(turn.state, worker)
@@ -96,9 +89,9 @@ export function resendReceipts(turn: Turn, worker: string, has: number): void {
   noteSent(turn, worker)
 }
 
-/** Sends receipts once more that are not acknowledged for a while: they, or the answer, may have been lost. */
+/** Retransmits receipts whose acknowledgement is overdue. */
 export function chaseReceipts(turn: Turn, worker: WorkerView): void {
-  // they may contradict those of the lost ledger, and their worker would never work here again
+  // they could conflict with the lost ledger's receipts, and the worker would ban this coordinator
   if (turn.state.ahead.has(worker.peer)) return
   const { unacked, acked } = channelOf(turn.state, worker.peer)
   if (unacked.length > 0 && turn.now - (worker.receiptsSentAt ?? 0) >= SEND_AGAIN_MS)
@@ -125,12 +118,12 @@ export function saveChannel(turn: Turn, channel: PayerChannel): void {
   )
 }
 
-/** Sets the channel to this receipt. Receipts that contradict it are forgotten. */
+/** Resets the channel to this receipt, discarding conflicting ones. */
 export function resetChannel(turn: Turn, worker: string, truth: SignedReceipt, owed: PayerChannel['owed']): void {
   const before = channelOf(turn.state, worker)
   for (const receipt of before.unacked) turn.write(UNACKED_RECEIPTS.delete([worker, receipt.receipt.seq]))
   turn.write(ACKED_RECEIPTS.delete(worker))
-  // the ledger has what this turn posted, so the receipt and `owed` account for it already
+  // the receipt and `owed` already include this turn's postings
   turn.posted.delete(worker)
   const { seq, cumulative } = truth.receipt
   saveChannel(turn, { ...newPayerChannel(turn.state.self, worker), seq, cumulative, hash: truth.hash, owed })
@@ -141,8 +134,8 @@ function textsOf({ body, signature }: SignedReceipt): StoredReceipt {
 }
 
 /**
- * Reads all channels back. Amounts that the ledger has and no receipt covers are owed from now on.
- * @throws NS_E_DATA_CORRUPT when channels and ledger contradict each other
+ * Loads all channels. Posted amounts that no receipt covers become owed.
+ * @throws NS_E_DATA_CORRUPT if the channels contradict the ledger
  */
 export async function loadChannels(store: Store, state: CoordinatorState): Promise<void> {
   const unacked = new Map<string, SignedReceipt[]>()
@@ -190,12 +183,12 @@ function carryOver(state: CoordinatorState, worker: string): void {
   if (missing > 0n) state.channels.set(worker, owe(channel, [carriedOver(state.self, worker, channel.seq, missing)]))
 }
 
-/** Everything that was ever paid to a worker, units. */
+/** Total units ever paid to a worker. */
 export function postedTo(state: CoordinatorState, worker: string): bigint {
   return state.ledger.account(peerAccount(worker)).creditsPosted
 }
 
-/** Units in the receipts of a channel, and in those that are to come. */
+/** Total units in a channel's issued and pending receipts. */
 export function promised(channel: PayerChannel): bigint {
   return channel.owed.reduce((sum, hold) => sum + hold.amount, channel.cumulative)
 }

@@ -15,19 +15,18 @@ import { SHORT_LIST } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { billingOf } from './policy.ts'
 
-/** A verified result is paid after this long at the latest. */
+/** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
-/** Verified chunks of one job that may wait to be paid. Their attempts are kept in memory until then. */
+/** Maximum unpaid verified chunks per job. Their attempts stay in memory until paid. */
 const MOST_UNPAID = 2048
-/** Files in their results, of all jobs together. */
+/** Maximum files in unpaid results, across all jobs. */
 const MOST_UNPAID_FILES = 1_000_000
 /** Holds that one ledger entry posts or reduces. */
 const TRANSFERS_PER_ENTRY = 256
 
 /**
- * A chunk has its result, and its workers are owed their price. They are paid with the job's last chunk, after a
- * quarter of an hour, or when one of them is owed half of the credit it gives, whichever is first. Until then a result
- * that proves wrong is not paid.
+ * Queues payment for an accepted chunk. Settlement happens when the job ends, after `SETTLE_AFTER_MS`, or once a
+ * worker is owed half its credit limit. A result proved wrong before then is not paid.
  */
 export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
   const owed = attemptsToPay(chunk)
@@ -46,7 +45,7 @@ export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
 }
 
 function isOneListTooMany({ openJobs }: CoordinatorState, newest: Chunk): boolean {
-  // short ones are bounded by their number
+  // short lists are bounded by `MOST_UNPAID`
   if (filesIn(newest) <= SHORT_LIST) return false
   let files = 0
   for (const job of openJobs) for (const chunk of chunksAt(job, job.unpaid)) files += filesIn(chunk)
@@ -57,22 +56,16 @@ function filesIn({ attempts }: Chunk): number {
   return attempts.reduce((sum, { result }) => sum + listSize(result?.files), 0)
 }
 
-/**
- * Of results of one chunk, none is paid for more than so many times what half of them took: machines differ, claims
- * too.
- */
+/** Caps paid time at this multiple of the median among a chunk's results, as machines and their claims vary. */
 const MOST_MEDIANS = 4
 
-/**
- * Sets what the workers of an accepted result are paid: by the time it took them, within what was agreed. The rest of
- * what was held for them is free again.
- */
+/** Prices accepted attempts by run time, within the agreed terms, and releases the rest of their holds. */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(
     attempt => !billingOf(attempt).usesEscrow || attempt.holdId !== ''
   )
   const times = accepted.map(shownMs).sort((a, b) => a - b)
-  // before these runs count for their hosts: one chunk may well be long
+  // computed before these runs update their hosts' means: one chunk may really be long
   const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
   for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
   const [only] = accepted
@@ -82,7 +75,7 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   for (const attempt of accepted) {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
-    // else a member with many short chunks would have long ones for next to nothing: own machines give any credit
+    // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
     const isBelieved = ran <= mostMs || turn.state.ownMachines.has(attempt.worker)
     const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, surelyPaidMs(turn.state, job, ran)))
     released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
@@ -91,41 +84,41 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   if (released.length > 0) turn.book({ key: `pay:${job.record.id}/${chunk.index}`, transfers: released })
 }
 
-/** Paid of a run until enough hosts have shown their time: a worker counts less than a quarter as a loss. */
+/** Share of a run that is paid until enough hosts have timings. Workers count less than a quarter as a loss. */
 const SURE_PART = 1 / 3
 
 /**
- * The time that is paid whatever a coalition shows. With quick machines it would have the others work for nothing,
- * until they give the coordinator no more credit.
+ * Time paid regardless of a coalition's timings. Otherwise fast colluders could have honest workers underpaid until
+ * they stop extending credit.
  */
 function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
   const all = workersThere(state, job)
   const shown = timesShown(job, all)
-  // unlike `usualMsOf` the quicker of two: the other may have slept
+  // unlike `usualMsOf`, take the lower median: the slower host may have slept
   const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
   return usual === undefined ? SURE_PART * ran : MOST_MEDIANS * usual
 }
 
 /**
- * What the only result of a chunk would have taken others: the time it took its worker, by how the pace of that worker
- * compares with theirs. Else one that is believed alone could sleep for as long as a task may run, and be paid for it.
+ * Estimates how long other hosts would have taken for an unreplicated result, from their relative pace. Otherwise its
+ * worker could sleep until the task timeout and bill for it.
  */
 function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
   const paceAt = (worker: string, host: string): number =>
     Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
   const pace = paceAt(attempt.worker, hostOf(attempt))
-  // a run that is longer still adds no more to the pace, and one in many hardly any
+  // pace samples are clamped, so a rare extreme run would barely show in the pace
   const tookMs = Math.min(ranMs(attempt), PACE_RANGE[1] * Math.max(1, job.durations.value))
   if (pace <= MOST_MEDIANS) return tookMs
-  // each host has one, however many keys it has
+  // one sample per host, not per key
   const hosts = new Map(workersThere(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
   const usual = [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)] ?? pace
   return tookMs * Math.min(1, usual / pace)
 }
 
 /**
- * The time for which a run vouches: less where its host takes far longer than others on average. Else two hosts could
- * sleep on the same chunks, and each be paid by the time of the other.
+ * The duration a run attests to, discounted if its host is far slower than average. Otherwise two hosts could sleep on
+ * the same chunks and justify each other's pay.
  */
 function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
   const meanAt = (host: string): number => job.paidTimes.get(host)?.meanMs ?? job.durations.value
@@ -140,7 +133,7 @@ function shownMs(attempt: Attempt): number {
   return Math.max(ranMs(attempt), leastMs(attempt))
 }
 
-/** A worker chooses when its files come, and could have quick results mend its own pace before slow ones are paid. */
+/** Tracks pace in payment order: a worker could delay uploads so that fast results mask slow ones. */
 function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): void {
   const before = paidPaces.get(hostOf(attempt)) ?? 1
   paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
@@ -149,8 +142,8 @@ function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): v
 }
 
 /**
- * Frees what finished tasks cannot be paid any more, before their results are accepted: that may take further runs, and
- * the money for these. True when there was any.
+ * Shrinks the holds of finished, undecided attempts to the most they can earn, to fund further runs. Returns true if
+ * anything was released.
  */
 export function releaseUnused(turn: Turn, job: Job): boolean {
   const released: Transfer[] = []
@@ -160,7 +153,7 @@ export function releaseUnused(turn: Turn, job: Job): boolean {
       const { commitment, holdId, leasedAt, mostMs } = attempt
       if (holdId === '' || commitment === undefined || mostMs === undefined) continue
       const heldMs = Math.max(1, commitment.at - leasedAt)
-      // rounded down: a slightly higher rate could pay more than was agreed, and the worker takes no such receipt
+      // round down: the worker rejects a receipt for more than was agreed
       const pay = priceFor(attempt.price, mostMs, heldMs) || 1n
       if (pay >= attempt.price) continue
       released.push(...lowerPrice(job, chunk, attempt, pay))
@@ -172,7 +165,7 @@ export function releaseUnused(turn: Turn, job: Job): boolean {
   return released.length > 0
 }
 
-/** Lowers what an attempt is paid, and frees what is held beyond that. Nothing is held for own machines. */
+/** Lowers an attempt's price and releases the surplus hold. Own workers have no hold. */
 function lowerPrice({ record }: Job, chunk: Chunk, attempt: Attempt, price: bigint): readonly Transfer[] {
   const { holdId, epoch } = attempt
   const amount = attempt.price - price
@@ -189,29 +182,29 @@ function bookInParts(turn: Turn, what: string, transfers: readonly Transfer[]): 
     })
 }
 
-/** The time a worker says that it ran, if it had the chunk for so long. */
+/** Reported run time, capped at the time from lease to commitment. */
 function ranMs({ usage, leasedAt, commitment }: Attempt): number {
   return Math.max(0, Math.min(usage?.wallMs ?? 0, (commitment?.at ?? leasedAt) - leasedAt))
 }
 
-/** For the way of a lease and of its commitment, milliseconds. */
+/** Allowance for delivering a lease and its commitment. */
 const WAY_MS = 1000
 
 /**
- * The least that a run counts as when others are measured by it. Else a worker that says it took no time has those
- * beside it work for nothing, until they give the coordinator no more credit and leave the job to its accomplices.
+ * Lower bound on a run's duration when it caps others' pay. Otherwise a worker could report zero to have honest
+ * workers underpaid until they leave the job to its accomplices.
  */
 function leastMs({ leasedAt, commitment, ahead }: Attempt): number {
   return ((commitment?.at ?? leasedAt) - leasedAt - WAY_MS) / (1 + ahead)
 }
 
-/** Adds a stored chunk to those that are to be paid. */
+/** Queues a stored chunk for payment. */
 export function addUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
   job.unpaid.add(chunk.index)
   for (const attempt of attemptsToPay(chunk)) oweWorker(state, job, attempt)
 }
 
-/** A worker is owed its price for a stored chunk. Own machines are owed nothing. */
+/** Records the debt for an accepted attempt. Own workers are owed nothing. */
 export function oweWorker(state: CoordinatorState, job: Job, attempt: Attempt): void {
   const { worker, price } = attempt
   if (price === 0n || !billingOf(attempt).usesEscrow) return
@@ -219,7 +212,7 @@ export function oweWorker(state: CoordinatorState, job: Job, attempt: Attempt): 
   job.owed += price
 }
 
-/** Takes a chunk out again: it is paid, or its result does not count any more. */
+/** Dequeues a chunk that was paid or revoked. */
 export function removeUnpaid(state: CoordinatorState, job: Job, chunk: Chunk): void {
   if (!job.unpaid.delete(chunk.index)) return
   for (const { worker, price } of attemptsToPay(chunk)) {
@@ -249,9 +242,7 @@ export function settleJob(turn: Turn, job: Job): void {
   countOwnWork(turn, job)
 }
 
-/**
- * The work of own machines is counted like any other and costs nothing: one sum for each of them, not for each chunk.
- */
+/** Books own workers' free work as one minted sum per worker rather than per chunk. */
 function countOwnWork(turn: Turn, job: Job): void {
   const { record } = job
   const { seq } = turn.state.ledger.head
@@ -272,7 +263,7 @@ function countOwnWork(turn: Turn, job: Job): void {
 /** Pays everything a worker is owed, whatever the job. */
 export function settleWorker(turn: Turn, worker: string): void {
   const { openJobs, ownMachines, unpaid } = turn.state
-  // a worker may ask as often as it likes
+  // fast path: workers can request settlement at any rate
   if (!unpaid.has(worker) && !ownMachines.has(worker)) return
   for (const job of openJobs) {
     settleChunks(
@@ -299,7 +290,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
     removeUnpaid(turn.state, job, chunk)
     for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
       become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
-      // its files are listed with the chunk
+      // the chunk already stores the file list
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price
       if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
@@ -314,7 +305,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
   }
 }
 
-/** Remembers on whose word a chunk was paid, where reputation decided that: see verification/paid-results.ts. */
+/** Records which workers' reputation a paid chunk relied on. See verification/pipeline/paid-results.ts. */
 export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'SETTLED')
   if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return

@@ -21,12 +21,12 @@ import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../../coordinator/ta
 import type { Turn } from '../../coordinator/turn.ts'
 import { channelOf, ledgerIsBehind, postedTo, resendReceipts, resetChannel } from './receipts.ts'
 
-/** What a worker greets with is looked at once in this time, milliseconds: to check it, and to send receipts, costs. */
+/** Rate limit for a worker's handshakes: verifying them and resending receipts is expensive. */
 const GREETING_MS = 1000
 
 /**
- * A worker connects and shows its highest receipt of this coordinator, and the last start of it that it knows. The
- * coordinator signed both, so they are right even where the ledger says otherwise.
+ * Compares the latest receipt and incarnation in a worker's handshake with the ledger. This coordinator signed both,
+ * so they take precedence.
  */
 export function compareReceipts(turn: Turn, worker: string, resume: Resume): void {
   const { state } = turn
@@ -42,8 +42,8 @@ export function compareReceipts(turn: Turn, worker: string, resume: Resume): voi
 }
 
 /**
- * True for receipts of a ledger that the operator has given up already. A stranger can keep some back, or show two of
- * one number in turns, and would stop all work each time.
+ * True if all unknown receipts come from a ledger the operator already abandoned. Otherwise a malicious worker could
+ * halt work repeatedly by withholding receipts or alternating two with one sequence number.
  */
 function areOfLostLedger({ ahead, adoptsUpTo, adoptedFrom, shown, incarnation }: CoordinatorState): boolean {
   if (shown !== undefined && shown.incarnation >= incarnation) return false
@@ -57,7 +57,7 @@ function mayGreet({ state, now }: Turn, worker: string): boolean {
   return true
 }
 
-/** The start and the last receipt of this coordinator, for a worker to compare with what it knows. */
+/** This coordinator's incarnation and last receipt, for the worker to compare with its own. */
 export function resumeStateFor(
   state: CoordinatorState,
   worker: string
@@ -82,7 +82,7 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   view.rejection = reasonFromWire(refusal.reason)
   delete view.offer
   for (const job of turn.state.openJobs) {
-    // the next round says why of the others: the job may not be for them at all
+    // other jobs may not suit this worker at all; their next round explains
     if (job.awards.has(worker)) explain(turn.state, job, worker, [view.rejection])
     job.awards.delete(worker)
   }
@@ -104,13 +104,13 @@ export function behindReason(state: CoordinatorState): Reason | undefined {
 }
 
 const WHAT_TO_DO =
-  'the data folder is an old copy, or the disk was lost. If another process runs with the newer ledger, ' +
+  'the data directory is an old copy, or the disk was lost. If another process runs with the newer ledger, ' +
   'stop this one; if this ledger is the only one left: nightshift ledger adopt-receipts'
 
 /**
- * Takes the receipts of the workers as the truth, at the operator's word. Amounts the ledger lacks are booked, so that
- * each channel goes on at the next number, and this start counts after every other.
- * @throws NS_E_USAGE when there is nothing to adopt
+ * Adopts the workers' receipts on the operator's request: books missing amounts, continues each channel from its
+ * receipt, and supersedes all other incarnations.
+ * @throws NS_E_USAGE if there is nothing to adopt
  */
 export function adoptReceipts(turn: Turn): void {
   const { state } = turn
@@ -127,7 +127,7 @@ export function adoptReceipts(turn: Turn): void {
   adoptAll(turn, connected)
 }
 
-/** The jobs that go on here went on in the lost ledger too. */
+/** Open jobs also ran under the lost ledger, so their audit secrets may have been disclosed. */
 function noteLotsKnown(turn: Turn): void {
   for (const job of turn.state.jobs.values()) {
     if (jobFinal(job.record.state)) continue
@@ -136,7 +136,7 @@ function noteLotsKnown(turn: Turn): void {
   }
 }
 
-/** @param others workers that are told of this start again, beside those that showed the receipts */
+/** @param others workers to notify of this incarnation, besides those that presented receipts */
 function adoptAll(turn: Turn, others: readonly string[]): void {
   const { state } = turn
   for (const [worker, receipt] of state.ahead) {
@@ -176,7 +176,7 @@ function adoptOne(turn: Turn, worker: string, truth: SignedReceipt): void {
   })
 }
 
-/** Counts this start after the highest one that a worker has shown. */
+/** Advances the incarnation past the highest that a worker has presented. */
 function takeOver(turn: Turn): void {
   const { state } = turn
   if (state.shown === undefined || state.shown.incarnation < state.incarnation) return
@@ -193,7 +193,7 @@ function ownReceipt(turn: Turn, worker: string, { receipt }: Resume): SignedRece
   } catch (error) {
     if (!(error instanceof NightshiftError)) throw error
   }
-  turn.warn('a worker came with a receipt that this coordinator has not signed to it', { worker })
+  turn.warn('a worker presented a receipt that this coordinator has not signed to it', { worker })
   return undefined
 }
 
@@ -205,7 +205,7 @@ function contradictsLedger(state: CoordinatorState, worker: string, { receipt, h
   return ours !== undefined && ours.hash !== hash
 }
 
-/** @returns false when this or a later one of the worker is known already */
+/** @returns false if this receipt or a later one is already recorded */
 function noteUnknown(turn: Turn, worker: string, receipt: SignedReceipt): boolean {
   const { state } = turn
   const known = state.ahead.get(worker)
@@ -221,15 +221,12 @@ function stopWork(turn: Turn, worker: string): void {
   turn.warn(behindReason(state)?.text ?? '', { worker, code: 'COORDINATOR_BEHIND' })
 }
 
-/**
- * There is a later start of this coordinator, so this one must end. One whose ledger is behind goes on, to be put right
- * first.
- */
+/** Stops this process if a later incarnation exists, unless its ledger is behind and awaits repair. */
 function onLaterStart(turn: Turn, worker: string, wire: WireIncarnation): void {
   const { state } = turn
   const start = incarnationFromWire(wire)
   if (!incarnationIsValid(state.self, start, state.signer)) {
-    turn.warn('a worker came with a start of this coordinator that it has not signed', { worker })
+    turn.warn('a worker presented a start of this coordinator that it has not signed', { worker })
     return
   }
   if (start.incarnation < state.incarnation || start.bootId === state.bootId) return
@@ -237,7 +234,7 @@ function onLaterStart(turn: Turn, worker: string, wire: WireIncarnation): void {
   if (start.incarnation === state.incarnation) {
     turn.warn(
       `another process says it is start ${start.incarnation} of this coordinator: ` +
-        'two run on copies of one data folder. Stop the one whose ledger is older; ' +
+        'two run on copies of one data directory. Stop the one whose ledger is older; ' +
         'if only this one runs, restored from a backup, start it again',
       { worker, code: 'TWO_COORDINATORS' }
     )
@@ -245,9 +242,7 @@ function onLaterStart(turn: Turn, worker: string, wire: WireIncarnation): void {
   else if (!ledgerIsBehind(state)) turn.effect({ kind: 'superseded', incarnation: start.incarnation, worker })
 }
 
-/**
- * Takes a checkpoint when the ledger has grown enough since the last one, or rests. A ledger that is behind gets none.
- */
+/** Takes a checkpoint after enough entries or idle time, unless the ledger is behind. */
 export function checkpointWhenDue(turn: Turn): void {
   const { ledger, config } = turn.state
   if (!ledgerIsBehind(turn.state) && checkpointIsDue(ledger, turn.now, config.checkpointEvery)) turn.checkpoint()
@@ -263,7 +258,7 @@ export function requestCheckpoint(turn: Turn): void {
   turn.checkpoint()
 }
 
-/** Why a coordinator ends when a worker has obeyed a later start of it. */
+/** The exit error when a worker has accepted a later incarnation. */
 export function superseded(
   incarnation: number,
   newer: { readonly incarnation: number; readonly worker: string }
@@ -275,7 +270,7 @@ export function superseded(
     {
       remedy:
         'keep the other process, its ledger is newer. If there is none (its disk is lost, ' +
-        'or this folder is a backup put back), start this one with --adopt-receipts'
+        'or this directory is a restored backup), start this one with --adopt-receipts'
     }
   )
 }

@@ -25,12 +25,12 @@ export function emptyAccount(id: string): Account {
   return { id, debitsPending: 0n, debitsPosted: 0n, creditsPending: 0n, creditsPosted: 0n }
 }
 
-/** Money in the account, without open holds. */
+/** Posted balance, ignoring open holds. */
 export function balance(account: Account): bigint {
   return account.creditsPosted - account.debitsPosted
 }
 
-/** Money that is left for new transfers. */
+/** Balance available for new transfers. */
 export function available(account: Account): bigint {
   return balance(account) - account.debitsPending
 }
@@ -62,7 +62,7 @@ export interface Hold {
   readonly amount: bigint
 }
 
-/** The id follows from the attempt, so that an attempt can be paid only once. */
+/** Derived from the attempt, so that it can be paid only once. */
 export function holdIdOf(attempt: AttemptId): string {
   return createHash('sha256')
     .update(`nightshift/hold/1\0${attempt.jobId}\0${attempt.chunk}\0${attempt.epoch}`)
@@ -71,8 +71,8 @@ export function holdIdOf(attempt: AttemptId): string {
 }
 
 /**
- * The id of a sum for all that an own machine did for a job since the last one.
- * @param seq of the ledger entry before it
+ * Hold ID for an own worker's aggregated work on a job.
+ * @param seq the preceding ledger entry
  */
 export function sumIdOf(jobId: string, worker: string, seq: number): string {
   return createHash('sha256').update(`nightshift/sum/1\0${jobId}\0${worker}\0${seq}`).digest('hex').slice(0, 32)
@@ -123,6 +123,6 @@ export function checkBalances(accounts: Iterable<Account>, holds: Iterable<Hold>
 
 function fail(what: string): never {
   throw new NightshiftError('NS_E_LEDGER', `the ledger does not balance: ${what}`, {
-    remedy: 'stop the node and keep its data folder: this is a defect'
+    remedy: 'stop the node and keep its data directory: this is a defect'
   })
 }

@@ -16,19 +16,18 @@ export interface CheckedJournal extends Replayed {
   /** number of the first checked entry */
   readonly from: number
   readonly checkpoints: number
-  /** of the checkpoints: one at most */
+  /** checkpoint signers; at most one */
   readonly signers: ReadonlySet<string>
-  /** entries after the last checkpoint: anybody can have added them */
+  /** unauthenticated entries after the last checkpoint */
   readonly unsigned: number
 }
 
 type Line = Partial<Entry> & { readonly checkpoint?: unknown; readonly accounts?: unknown }
 
 /**
- * Checks a journal by applying it again, line by line: from its first entry, from
- * the checkpoint in its first line, or from a known one. Each checkpoint in it must
- * be signed and have the balances that result from the entries before it.
- * @throws NS_E_LEDGER naming the line or entry that does not fit
+ * Verifies a journal by replay, from entry 1, a leading checkpoint or a known one. Every checkpoint must be signed and
+ * match the replayed balances.
+ * @throws NS_E_LEDGER naming the invalid line or entry
  */
 export async function checkJournal(
   lines: AsyncIterable<string> | Iterable<string>,
@@ -46,7 +45,7 @@ export async function checkJournal(
     if (replay === undefined) {
       replay = startOf(line, signer, known, signers)
       from = replay.head.seq + 1
-      // no entry of the file leads there, and a coordinator can sign two checkpoints of one number
+      // no entry leads to this state, and a coordinator could sign two checkpoints with one sequence number
       if (replay.head.seq === known?.checkpoint.seq) replay.pass(known.checkpoint)
       if (line.checkpoint !== undefined) continue
     }
@@ -76,7 +75,7 @@ export async function checkJournal(
       'NS_E_LEDGER',
       `it begins after entry ${from - 1}, the checkpoint is of entry ${known.checkpoint.seq}: nothing joins the two`
     )
-  // else anybody could add entries to a true journal, and sign for them too
+  // otherwise anyone could extend a genuine journal and sign the additions
   if (signers.size > 1)
     throw new NightshiftError(
       'NS_E_LEDGER',
@@ -118,7 +117,7 @@ function parsed(text: string, number: number): Line {
   throw new NightshiftError('NS_E_LEDGER', `line ${number} is not an entry of a journal`)
 }
 
-/** No hash covers a field that is named twice, or an entry beside a checkpoint, and yet readers see them. */
+/** Rejects duplicate keys and entry fields on a checkpoint line: readers would see them, but no hash covers them. */
 function isAsWritten(line: Line, text: string): boolean {
   if (JSON.stringify(line) !== text.trim()) return false
   if (line.checkpoint === undefined) return typeof line.seq === 'number'

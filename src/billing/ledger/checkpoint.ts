@@ -45,13 +45,13 @@ export function signCheckpoint(
 }
 
 /**
- * Checks the form and the signature of a checkpoint. The caller decides whose checkpoints it believes.
- * @throws NS_E_LEDGER saying what is wrong with it
+ * Validates a checkpoint's schema and signature. The caller decides whether to trust the signer.
+ * @throws NS_E_LEDGER if invalid
  */
 export function openCheckpoint(given: unknown, signer: Pick<Signer, 'verify'>): Checkpoint {
   const value = withoutAlias(given)
   if (!Value.Check(CheckpointSchema, value) && !Value.Check(Format1Schema, value))
-    throw new NightshiftError('NS_E_LEDGER', 'this is no checkpoint of a journal')
+    throw new NightshiftError('NS_E_LEDGER', 'not a journal checkpoint')
   const { signature, ...fields } = value
   if (!isSignedBy(value.peer, 'checkpoint', fields, signature, signer))
     throw new NightshiftError('NS_E_LEDGER', `the checkpoint at entry ${value.seq} is not what ${value.peer} signed`)
@@ -101,9 +101,9 @@ function balanceLines(accounts: Iterable<Account>, holds: Iterable<Hold>): reado
   return lines.sort()
 }
 
-/** A checkpoint is due after this many entries, */
+/** Entries between checkpoints. */
 export const CHECKPOINT_ENTRIES = 10_000
-/** and once the ledger was idle for this long. */
+/** Idle time after which a checkpoint is due. */
 export const CHECKPOINT_IDLE_MS = 60 * 60_000
 
 export function checkpointIsDue(

@@ -3,9 +3,8 @@ import type { Signer } from '../../model/services.ts'
 import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 
 /**
- * One start of a coordinator, signed by it. `incarnation` counts its starts and
- * is stored. `bootId` is random, so that two processes on copies of one data
- * folder can be told apart.
+ * A coordinator's signed fencing token. `incarnation` is a persistent start counter; the random `bootId` distinguishes
+ * processes running on copies of one data directory.
  */
 export interface Incarnation {
   readonly incarnation: number
@@ -28,7 +27,7 @@ export function incarnationIsValid(
   return isSignedBy(peer, 'incarnation', { peer, incarnation, bootId }, signature, signer)
 }
 
-/** Why a start of a coordinator may not take over from the one a worker has `seen` last; undefined when it may. */
+/** Why `next` may not replace the incarnation a worker last saw; undefined if it may. */
 export function takeoverProblem(seen: Incarnation | undefined, next: Incarnation): Reason | undefined {
   if (seen === undefined || next.incarnation > seen.incarnation) return undefined
   if (next.incarnation < seen.incarnation) {

@@ -31,9 +31,9 @@ export type Transfer =
   | { readonly kind: 'reduce'; readonly holdId: string; readonly amount: bigint; readonly ref: TransferRef }
   | { readonly kind: 'post' | 'void'; readonly holdId: string; readonly ref: TransferRef }
 
-/** Transfers that happen together or not at all. */
+/** An atomic group of transfers. */
 export interface Booking {
-  /** a second command with the same key changes nothing */
+  /** idempotency key */
   readonly key: string
   readonly at: number
   readonly incarnation: number
@@ -96,7 +96,7 @@ function lineText({ kind, holdId, debit, credit, amount, ref }: EntryTransfer): 
 
 function refText(ref: TransferRef): string {
   const { job, chunk, epoch, note } = ref
-  // almost all are of this form; others keep the order of their fields
+  // fast path for the common shape; others keep their field order
   if (
     job !== undefined &&
     chunk !== undefined &&
@@ -116,13 +116,13 @@ function quoted(text: string): string {
   return TO_ESCAPE.test(text) ? JSON.stringify(text) : `"${text}"`
 }
 
-/** True when an entry has the hash of its content. */
+/** True if the entry's hash matches its content. */
 export function entryIsIntact(entry: Entry): boolean {
   const { hash, ...body } = entry
   return digest('sha256', JSON.stringify(body)) === hash
 }
 
-/** The place of a stored entry, without parsing it. Undefined when it is damaged or does not follow `head`. */
+/** Position of a stored entry, without parsing it. Undefined if it is corrupt or does not follow `head`. */
 export function placeAfter(head: EntryPlace, text: string): EntryPlace | undefined {
   const covered = text.length - HASH.length - HASH_CHARS - END.length
   if (!text.startsWith(`{"seq":${head.seq + 1},"prevHash":"${head.hash}",`) || !text.startsWith(HASH, covered))
@@ -131,7 +131,7 @@ export function placeAfter(head: EntryPlace, text: string): EntryPlace | undefin
   return digest('sha256', text.slice(0, covered) + '}') === hash ? { seq: head.seq + 1, hash } : undefined
 }
 
-/** The place of a stored entry that was checked before. */
+/** Position of an already verified entry. */
 export function entryPlaceOf(text: string): EntryPlace {
   const { seq, hash } = JSON.parse(text) as Entry
   return { seq, hash }

@@ -117,8 +117,8 @@ export function balancesLine(checkpoint: Checkpoint, { accounts, holds }: Ledger
 }
 
 /**
- * Reads such a line.
- * @throws NS_E_LEDGER when the checkpoint is not signed or has other balances
+ * Parses a `balancesLine`.
+ * @throws NS_E_LEDGER if the signature or the balances do not match
  */
 export function openBalancesLine(
   value: unknown,
@@ -136,7 +136,7 @@ export function openBalancesLine(
     credit,
     amount: BigInt(amount)
   }))
-  // the hash leaves out empty accounts, so anybody could add one that takes the place of a signed one
+  // the hash omits empty accounts, so an empty duplicate could shadow a signed one
   if ([accounts, holds].some(list => new Set(list.map(({ id }) => id)).size < list.length))
     throw malformed('an account or a hold is listed twice beside a checkpoint')
   if (!matchesBalances(checkpoint, accounts, holds))
@@ -153,7 +153,7 @@ export function openBalancesLine(
   }
 }
 
-/** Checks rows that have this many names, and then this many amounts. */
+/** Validates rows of `names` strings followed by `amounts` integers. */
 function rows(value: unknown, names: number, amounts: number): readonly (readonly string[])[] {
   if (!Array.isArray(value))
     throw malformed('a checkpoint that a journal begins with needs its accounts and holds beside it')

@@ -8,8 +8,8 @@ import { Replay } from './stored-ledger.ts'
 const PIECE = 1000
 
 /**
- * A second ledger, built from the journal on the disk alone. When it differs from
- * the one in memory, there is a defect or damage, and the coordinator must stop.
+ * A shadow ledger replayed from the on-disk journal. Divergence from memory means a bug or corruption, and the
+ * coordinator must stop.
  */
 export class LedgerWatch {
   readonly #replay: Replay
@@ -19,14 +19,14 @@ export class LedgerWatch {
     this.#replay = new Replay(start)
   }
 
-  /** number of the last entry that it followed */
+  /** sequence number of the last replayed entry */
   get seq(): number {
     return this.#replay.head.seq
   }
 
   /**
-   * Takes the next entry from the disk.
-   * @throws NS_E_LEDGER when it is not the next, not whole, or not allowed
+   * Replays the next stored entry.
+   * @throws NS_E_LEDGER if it is out of order, corrupt or invalid
    */
   follow(text: string): void {
     if (placeAfter(this.#replay.head, text) === undefined)
@@ -94,6 +94,6 @@ function sameHold(is: Hold, should: Hold | undefined): void {
 
 function violated(what: string): NightshiftError {
   return new NightshiftError('NS_E_LEDGER', `the ledger is wrong: ${what}`, {
-    remedy: 'keep the data folder and see "nightshift ledger verify"'
+    remedy: 'keep the data directory and see "nightshift ledger verify"'
   })
 }

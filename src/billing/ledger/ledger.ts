@@ -29,10 +29,8 @@ export interface LedgerState {
   readonly holds: ReadonlyMap<string, Hold>
   readonly head: EntryPlace
   /**
-   * entries of commands with direct transfers, by their keys, so that none is
-   * applied twice. Holds need none, because of their ids. Pruning an entry removes
-   * its key, unless somebody chose it: by then the state stored with it shows that
-   * the command was done.
+   * Idempotency keys of bookings with direct transfers, mapped to their entries; holds are deduplicated by ID. Pruning
+   * drops all but client-supplied keys, since stored state then shows that the booking was applied.
    */
   readonly keys: ReadonlyMap<string, number>
   /** time of the last entry */
@@ -43,7 +41,7 @@ export interface LedgerState {
   readonly pruned: EntryPlace
 }
 
-/** Begins the keys that somebody chooses, who may send the same command again at any time. */
+/** Prefix of client-supplied idempotency keys, which may be retried at any time. */
 export const CHOSEN_KEY = 'top-up:'
 
 const GENESIS: EntryPlace = { seq: 0, hash: GENESIS_HASH }
@@ -137,9 +135,8 @@ export class Ledger {
   }
 
   /**
-   * Removes entries that the archive has, the keys of their commands
-   * except those that somebody chose, and all checkpoints but the last two.
-   * @throws NS_E_LEDGER for entries that are still needed, or already removed
+   * Removes archived entries, their keys (unless client-supplied) and all but the last two checkpoints.
+   * @throws NS_E_LEDGER if the entries are still needed or already pruned
    */
   prune(upTo: EntryPlace): readonly Write[] {
     if (upTo.seq <= this.#pruned.seq || upTo.seq > this.prunable) {
@@ -183,7 +180,7 @@ export class Ledger {
       new LateWrite(LEDGER_KEYS.head, head, encodePlace)
     ]
     for (const [id, account] of draft.accounts) {
-      // with new keys strangers can take any number of leases that come to nothing
+      // drop empty accounts: Sybil keys could create any number through voided leases
       if (isUnused(account)) {
         this.#accounts.delete(id)
         writes.push({ key: LEDGER_KEYS.account + id, value: undefined })
@@ -272,7 +269,7 @@ export class Ledger {
 
 type Changing<T> = { -readonly [Key in keyof T]: T[Key] }
 
-/** The changes of a command, until all of its transfers were allowed. */
+/** A booking's changes, staged until all its transfers are validated. */
 interface Draft {
   readonly accounts: Map<string, Changing<Account>>
   /** undefined for a hold that the command posts or voids */

@@ -14,7 +14,7 @@ import {
   signReceipt
 } from './payment-receipt.ts'
 
-/** Most receipts without acknowledgement. Then the payer waits before it issues another. */
+/** Window of unacknowledged receipts. */
 export const MAX_UNACKED = 32
 
 /** A hold that is posted to a payee. */
@@ -50,7 +50,7 @@ export function owe(channel: PayerChannel, holds: readonly PostedHold[]): PayerC
   return { ...channel, owed: [...channel.owed, ...holds] }
 }
 
-/** Stands for an amount whose holds are unknown, because the payer lost its ledger. */
+/** Placeholder for an amount whose holds were lost with the payer's ledger. */
 export function carriedOver(payer: string, payee: string, seq: number, amount: bigint): PostedHold {
   const holdId = createHash('sha256')
     .update(`nightshift/carried/1\0${payer}\0${payee}\0${seq}`)
@@ -98,9 +98,8 @@ export function issueReceipt(
 }
 
 /**
- * Takes the payee's countersignature. It acknowledges all earlier receipts too, so
- * one for an earlier receipt changes nothing.
- * @throws NS_E_RECEIPT when it fits no receipt of this channel
+ * Applies the payee's countersignature. Acknowledgements are cumulative, so an older one is a no-op.
+ * @throws NS_E_RECEIPT if it matches no receipt of this channel
  */
 export function acknowledge(
   channel: PayerChannel,
@@ -124,7 +123,7 @@ function wrong(why: string): NightshiftError {
   return new NightshiftError('NS_E_RECEIPT', `an acknowledgement does not fit: ${why}`)
 }
 
-/** Most receipts that a payee keeps, the latest. They prove it when the payer signs another with the same number. */
+/** Recent receipts that a payee keeps to prove equivocation. */
 const KEPT_RECEIPTS = 16
 
 /** The payee's side of a channel. The highest receipt says how much it is owed in all. */
@@ -157,10 +156,9 @@ export function highest(channel: PayeeChannel): SignedReceipt | undefined {
 }
 
 /**
- * Takes a receipt whose signature is valid. `priceOf` returns the agreed price of a
- * hold without receipt, or undefined for an unknown hold (one side lost its data).
- * Unknown holds may raise the sum of a receipt, but never lower it. A payer that
- * goes on from a backup may cover a hold a second time.
+ * Applies a receipt whose signature was verified. `priceOf` returns an unpaid hold's agreed price, or undefined if
+ * unknown (one side lost data). Unknown holds may raise the total, never lower it. A payer restored from backup may
+ * cover a hold twice.
  */
 export function takeReceipt(
   channel: PayeeChannel,
@@ -222,7 +220,7 @@ export function restoreFromAck(
   return advanced(channel, signed)
 }
 
-/** Holds that these receipts cover. One without any counts as one, because it takes room too. */
+/** Number of holds covered. An empty receipt counts as one, since it uses memory too. */
 export function coversOf(receipts: readonly SignedReceipt[]): number {
   return receipts.reduce((sum, { receipt }) => sum + Math.max(1, receipt.covers.length), 0)
 }
@@ -230,7 +228,7 @@ export function coversOf(receipts: readonly SignedReceipt[]): number {
 function advanced(channel: PayeeChannel, signed: SignedReceipt): PayeeChannel {
   const { seq, cumulative } = signed.receipt
   const kept = [...channel.kept, signed].slice(-KEPT_RECEIPTS)
-  // sixteen long ones take megabytes, and a stranger has any number of keys
+  // sixteen full receipts take megabytes, multiplied by Sybil keys
   while (coversOf(kept) > MAX_COVERS) kept.shift()
   return { ...channel, seq, cumulative, hash: signed.hash, kept }
 }
@@ -240,19 +238,19 @@ function refused(code: ReceiptRefusal, text: string): Taken {
 }
 
 /**
- * How much a new coordinator may owe a worker: an hour of one core. That keeps a
- * small machine busy between two payments, and is little to lose to a stranger.
+ * Credit for a new coordinator: one core-hour. Enough to keep a small machine busy between payments, and little to
+ * lose.
  */
 export const BASE_CREDIT = UNITS_PER_BYC
 
-/** The limit never exceeds this many times the base: paying well for a long time must not make a fraud profitable. */
+/** Caps the limit at this multiple of the base, so that an exit scam does not pay. */
 const MOST_BASES = 50n
 
 /**
- * The limit grows by half of what a coordinator has paid. So one that disappears has paid at least twice of what it
- * owes beyond the base, and of all that it ever had for nothing; with members, see `creditFor`, at least as much.
- * @param lost units of results that it saw and then recalled without a verdict; they lower the limit, so that
- * recalling is no way to avoid payment
+ * The limit grows by half of what was paid. A defaulting coordinator has thus paid at least twice its losses plus debt
+ * above the base (at least once with members, see `creditFor`).
+ * @param lost units of results revealed and then recalled without a verdict; deducted so that recalls cannot evade
+ * payment
  */
 export function creditLimit(base: bigint, settled: bigint, lost: bigint): bigint {
   const limit = base + settled / 2n - lost
@@ -267,16 +265,15 @@ export function asksToSettle(exposure: bigint, limit: bigint): boolean {
 }
 
 /**
- * True when another chunk at this price would exceed the limit. Without debts a
- * worker takes one chunk at any price, because a price cannot be paid in parts,
- * unless losses have used up the limit.
+ * True if another chunk would exceed the limit. Prices are indivisible, so with nothing outstanding one chunk is
+ * allowed at any price, unless losses exhausted the limit.
  */
 export function beyondCredit(outstanding: bigint, price: bigint, limit: bigint): boolean {
   if (limit === 0n) return true
   return outstanding > 0n && outstanding + price > limit
 }
 
-/** From five quarters of the limit on, the worker ends the connection; but never for a single unpaid chunk. */
+/** The worker disconnects at 125 % of the limit, but never over a single chunk. */
 export function mustDisconnect(exposure: bigint, unpaid: number, limit: bigint): boolean {
   return unpaid > 1 && exposure * 4n >= limit * 5n
 }

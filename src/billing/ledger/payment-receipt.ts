@@ -10,13 +10,14 @@ import { canonicalText, documentHash, isSignedBy, signDocument } from '../../pro
 import { fromHex, hex } from '../../util/hex.ts'
 import type { Incarnation } from './incarnation.ts'
 
-/** Most holds that one receipt covers; further receipts cover the rest. */
+/** Maximum holds per receipt. */
 export const MAX_COVERS = 2048
-/** Longest text of a receipt, characters. */
 const MAX_RECEIPT_CHARS = 96 * 1024
-/** Names, objects and lists in that text: a receipt has 13. Thousands take many times as long to read as it counts. */
+/**
+ * Maximum keys, objects and arrays; a receipt has 13. Thousands would cost far more to parse than is accounted for.
+ */
 const MOST_MARKS = 32
-/** Its one list has holds. One of other things can take ten times as long as it counts, by numbers like 689e280. */
+/** Matches arrays of anything but hold IDs. Numbers like 689e280 are ten times slower to parse. */
 const OTHER_LIST = /\[(?!(?:"[0-9a-f]{32}",?)*\])/
 export const NO_RECEIPT_HASH = '0'.repeat(64)
 
@@ -84,13 +85,13 @@ function parseReceipt(body: string): Receipt {
   try {
     value = JSON.parse(body)
   } catch {
-    throw invalid('it is no JSON')
+    throw invalid('it is not JSON')
   }
   if (!Value.Check(ReceiptSchema, value)) {
     const error = Value.Errors(ReceiptSchema, value).First()
     throw invalid(`${error?.path ?? ''} ${error?.message ?? 'is malformed'}`)
   }
-  // the schema would take fifty times as long for this
+  // fifty times faster than `uniqueItems`
   if (new Set(value.covers).size < value.covers.length) throw invalid('it covers a hold twice')
   const receipt: Receipt = { ...value, cumulative: BigInt(value.cumulative) }
   if (textOf(receipt) !== body && format1PaymentText(value) !== body) throw invalid('its text is not the canonical one')
@@ -102,7 +103,7 @@ function textOf(receipt: Receipt): string {
 }
 
 function invalid(why: string): NightshiftError {
-  return new NightshiftError('NS_E_RECEIPT', `this is no valid receipt: ${why}`)
+  return new NightshiftError('NS_E_RECEIPT', `invalid receipt: ${why}`)
 }
 
 /** The payee's countersignature, in hex: it has this receipt on disk and agrees with it. */
@@ -126,7 +127,7 @@ export interface EquivocationProof {
  * number, or the later one does not continue the earlier one.
  */
 export function contradict(a: SignedReceipt, b: SignedReceipt): boolean {
-  // not by `channel`, as a payer can write anything there
+  // do not compare `channel`: the payer controls it
   if (a.receipt.payer !== b.receipt.payer || a.receipt.payee !== b.receipt.payee || a.hash === b.hash) return false
   if (a.receipt.seq === b.receipt.seq) return true
   const [earlier, later] = a.receipt.seq < b.receipt.seq ? [a, b] : [b, a]
@@ -139,7 +140,7 @@ export function proofOf(first: SignedReceipt, second: SignedReceipt): Equivocati
   return { payer: first.receipt.payer, first: plain(first), second: plain(second) }
 }
 
-/** @param countersignature hex, when a payee is shown its own */
+/** @param countersignature hex; returns the payee's own signature to it */
 export function receiptToWire(
   { body, signature }: Pick<SignedReceipt, 'body' | 'signature'>,
   countersignature = ''

@@ -26,11 +26,9 @@ import { EMPTY_LEDGER, Ledger, LEDGER_KEYS, type LedgerState } from './ledger.ts
 export type LedgerSource = Pick<Store, 'get' | 'range'>
 
 /**
- * Loads the ledger from the database and checks it. The journal must be one chain
- * up to the head. The entries after the last checkpoint are applied again: they
- * must lead from the balances of the checkpoint to the stored accounts, holds and
- * keys.
- * @throws NS_E_DATA_CORRUPT saying what differs
+ * Loads and verifies the ledger: the hash chain must reach the head, and replay from the last checkpoint must
+ * reproduce the stored accounts, holds and keys.
+ * @throws NS_E_DATA_CORRUPT on a mismatch
  */
 export async function loadLedger(store: LedgerSource, signer: Pick<Signer, 'self' | 'verify'>): Promise<Ledger> {
   try {
@@ -185,7 +183,7 @@ export function sourceOf(values: ReadonlyMap<string, string>): LedgerSource {
   }
 }
 
-/** The result of a journal. */
+/** The result of replaying a journal. */
 export interface Replayed {
   readonly entries: number
   readonly head: EntryPlace
@@ -198,9 +196,8 @@ export interface Replayed {
 }
 
 /**
- * Applies a journal again, from its beginning or from a known state. Every entry
- * must be allowed at its place and get the same hash again, so that none can be
- * changed, removed, added or moved.
+ * Replays a journal from genesis or a known state. Each entry must be valid and reproduce its hash, which detects
+ * edits, insertions, deletions and reordering.
  */
 export class Replay {
   readonly #ledger: Ledger

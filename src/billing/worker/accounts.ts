@@ -19,24 +19,24 @@ export interface WorkerAccounts {
 /** What a worker remembers of a coordinator, connected or not. */
 export interface CoordinatorRecord extends StoredRecord {
   readonly channel: PayeeChannel
-  /** the worker takes only receipts from it until then; not kept over a restart */
+  /** only receipts are accepted until then; not persisted */
   readonly rejectedUntilMs: number
 }
 
 export interface StoredRecord {
-  /** the start of the coordinator that this worker last agreed with */
+  /** the last accepted incarnation */
   readonly agreedStart?: Incarnation
-  /** price of results that it saw and then recalled, or never decided or paid, units */
+  /** units of revealed results that it recalled, or never decided or paid */
   readonly unpaidLoss: bigint
-  /** when the last of that came about, milliseconds */
+  /** time of the latest loss, milliseconds */
   readonly lostAt?: number
-  /** the members in whose jobs most of that was lost since the last day without a loss; units as text */
+  /** members with the largest losses since the last loss-free day; units as strings */
   readonly lostBy?: readonly (readonly [member: string, units: string])[]
-  /** for accepted results that it counts in sums, until a receipt has them; units */
+  /** units for accepted results that it bills in aggregate, until a receipt covers them */
   readonly owedInSum: bigint
   /** how it treated this worker */
   readonly reputation: CoordinatorReputation
-  /** it signed receipts that contradict each other: the worker does nothing more for it */
+  /** proof of conflicting receipts; bans the coordinator */
   readonly proof?: EquivocationProof
 }
 
@@ -44,14 +44,14 @@ export function recordOf(state: WorkerAccounts, coordinator: string): Coordinato
   return state.records.get(coordinator) ?? newRecord(coordinator, state.self)
 }
 
-/** What the receipts of a coordinator are for, as far as it has accepted work for that, units. */
+/** Units a coordinator has paid, capped at the value of the work it accepted. */
 export function paidBy(state: WorkerAccounts, coordinator: string): bigint {
   const { cumulative } = recordOf(state, coordinator).channel
   const { amount = 0n } = state.earnings.get(coordinator) ?? {}
   return cumulative < amount ? cumulative : amount
 }
 
-/** Whom machine time is charged to: a coordinator, or for strangers the host that they are on. */
+/** Who is charged for machine time: the coordinator, or its host if it is untrusted. */
 export function chargedFor({ coordinators }: Pick<WorkerAccounts, 'coordinators'>, coordinator: string): string {
   return coordinators.get(coordinator)?.network ?? coordinator
 }
@@ -66,10 +66,7 @@ export function newRecord(coordinator: string, self: string): CoordinatorRecord 
   }
 }
 
-/**
- * True until a coordinator has paid its first credit back, and again once it had too much for nothing. Those of this
- * machine's owner never are.
- */
+/** True until a coordinator has paid the base credit, and again after large losses. Never true for the owner's. */
 export function isNew(state: WorkerAccounts, coordinator: string): boolean {
   const { unpaidLoss } = recordOf(state, coordinator)
   return (
@@ -78,7 +75,7 @@ export function isNew(state: WorkerAccounts, coordinator: string): boolean {
   )
 }
 
-/** What came of the work for one coordinator, or of one day. */
+/** Earnings from one coordinator, or on one day. */
 export interface Earnings {
   /** price of the accepted results, units */
   readonly amount: bigint

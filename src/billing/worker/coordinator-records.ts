@@ -8,7 +8,7 @@ import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
 import { type CoordinatorRecord, type Earnings, newRecord, paidBy, recordOf, type StoredRecord } from './accounts.ts'
 
 const RECORDS = stored('coordinator').collection<StoredRecord>(withBigints('unpaidLoss', 'owedInSum'))
-/** what came of the work for each */
+/** by coordinator */
 export const EARNINGS = stored('earnings').collection<Earnings>(withBigints('amount'))
 /** the latest receipts, by coordinator and number */
 const RECEIPTS = stored('receipt').collection<{
@@ -30,15 +30,15 @@ export type PaidWork = Work & {
 const HOUR_MS = 3_600_000
 
 /**
- * Hours of work that a coordinator has paid for, at 1 BYC each. Money alone does not tell: it makes that itself, and
- * pays 1 BYC within seconds for tasks that are said to need all cores.
+ * Hours of work paid for, at 1 BYC each. Capped by run time: a coordinator mints its own funds, and can pay 1 BYC in
+ * seconds for tasks that claim all cores.
  */
 function hoursPaidBy(state: WorkerState, coordinator: string): number {
   const ranMs = state.earnings.get(coordinator)?.ranMs ?? 0
   return Math.min(Number(paidBy(state, coordinator)) / Number(BASE_CREDIT), ranMs / HOUR_MS)
 }
 
-/** True once a coordinator has paid for an hour of work. Such keys cannot be many, whatever credit the owner gives. */
+/** True once a coordinator has paid for an hour of work. Such keys are necessarily few, whatever the credit limit. */
 export function hasPaid(state: WorkerState, coordinator: string): boolean {
   return hoursPaidBy(state, coordinator) >= 1
 }
@@ -49,7 +49,7 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
   const after = { ...before, ...change }
   turn.state.records.set(coordinator, after)
   const { channel, rejectedUntilMs: _, ...fields } = after
-  // a proof in it can be hundreds of times as long as a receipt, and strangers send any number of those
+  // skip the write for a mere receipt: peers can flood those, and a stored proof can be hundreds of times larger
   if (Object.keys(change).join() !== 'channel') turn.write(RECORDS.put(coordinator, fields))
   for (const dropped of before.channel.kept) {
     if (channel.kept.includes(dropped)) continue
@@ -62,17 +62,17 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
   }
 }
 
-/** Coordinators whose receipts are for work that is not known here are remembered up to this many. */
+/** Maximum remembered coordinators with receipts for unknown work. */
 const MOST_UNEXPLAINED = 16
-/** So much of two receipts that contradict each other counts as one result: they are kept as well. */
+/** Characters of an equivocation proof that count as one result. */
 const PROOF_CHARS = 128
-/** No work explains a longer proof than of so many: each is written out again with every change of an account. */
+/** Maximum proof size, in results: proofs are rewritten with every change of the record. */
 const MOST_IN_PROOF = 32
 
 /**
- * Forgets the first of too many coordinators that are away and whose receipts pay for more results than they accepted.
- * That is so when this worker has lost its data: they then show it what it signed. Or they made the receipts up, which
- * costs them nothing, and would fill the memory. A result that waits here spares none: it may have taken a millisecond.
+ * Evicts excess offline coordinators whose receipts cover more results than they accepted. Either this worker lost its
+ * data, or the receipts are fabricated to exhaust memory. A pending result is no exemption: it may have taken a
+ * millisecond.
  */
 export function forgetUnexplained(turn: WorkerTurn): void {
   forgetFirst(turn, MOST_UNEXPLAINED, (peer, { channel, proof }) => {
@@ -86,11 +86,10 @@ export function forgetUnexplained(turn: WorkerTurn): void {
 }
 
 /**
- * Forgets coordinators of a kind that are away: first those that have paid least for each place, and of these the
- * oldest. Of one that has paid for an hour only a proof goes. Else one could have its own receipts deleted by new keys,
- * again and again, and they are all that shows what it owes.
- * @param most places that they have together
- * @param placesOf how many of these one takes; 0 for one of another kind
+ * Evicts offline coordinators beyond a capacity: lowest pay per slot first, then oldest. One that has paid for an hour
+ * loses only its proof; otherwise it could flush the evidence of its debt with Sybil keys.
+ * @param most total slots
+ * @param placesOf slots a record occupies; 0 exempts it
  */
 export function forgetFirst(
   turn: WorkerTurn,

@@ -13,16 +13,16 @@ import { EARNINGS, forgetFirst, hasPaid, saveRecord } from './coordinator-record
 import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
 import type { Outstanding } from './tally.ts'
 
-/** Pay for a chunk that takes as long as those of its coordinator usually do. */
+/** Pay for a chunk of this coordinator's typical duration. */
 export function expectedPay(state: WorkerState, coordinator: string, agreed: AgreedPay): bigint {
   return payFor(agreed, state.queue.runMs(chargedFor(state, coordinator)))
 }
 
-/** What a coordinator owes this worker, and may owe, as far as that counts for the jobs of one user. */
+/** A coordinator's debt and credit limit, as applied to one user's jobs. */
 interface Credit extends Outstanding {
-  /** units. It grows with what was paid for accepted work: a receipt for anything else costs its signer nothing */
+  /** units; grows only with pay for accepted work, since other receipts are free to forge */
   readonly limit: bigint
-  /** work for nothing that has lowered the limit, units */
+  /** unpaid work deducted from the limit, units */
   readonly lost: bigint
   /** the member whose jobs do not count */
   readonly apart: string | undefined
@@ -31,10 +31,10 @@ interface Credit extends Outstanding {
 type Books = Pick<WorkerTurn, 'state' | 'now' | 'tally'>
 
 /**
- * A member can leave any result unpaid, at no cost. So the largest debt of a member does not count for other users.
- * A coordinator that makes its members up has its credit twice, and no more.
- * @param member whose job it is about; undefined: the owner's, or none
- * @param charged where it was when it gave a lease, as it may have left
+ * A member can leave results unpaid at no cost, so the largest member debt is not held against other users. Inventing
+ * members at most doubles a coordinator's credit.
+ * @param member the job's user; undefined for the owner or no job
+ * @param charged the coordinator's host at lease time, as it may have disconnected
  */
 export function creditFor(
   books: Books,
@@ -61,8 +61,8 @@ export function creditFor(
 }
 
 /**
- * Work that a coordinator had for nothing. One that is new answers for all keys of its host, because they cost nothing.
- * @param spared so much of it does not count
+ * Losses attributed to a coordinator. A new one inherits its host's losses, since keys are free.
+ * @param spared units to exclude
  */
 function lossBy(state: WorkerState, { coordinator, charged }: Charged, now: number, spared: bigint): bigint {
   const loss = ownLoss(state, coordinator, now) - spared
@@ -72,7 +72,7 @@ function lossBy(state: WorkerState, { coordinator, charged }: Charged, now: numb
   return ofEach > loss ? ofEach : loss
 }
 
-/** Members of one coordinator whose losses are remembered, those with the largest. */
+/** Members per coordinator whose losses are tracked, largest first. */
 const MOST_MEMBERS = 8
 
 function membersLosses(state: WorkerState, coordinator: string, now: number): Map<string, bigint> {
@@ -81,8 +81,8 @@ function membersLosses(state: WorkerState, coordinator: string, now: number): Ma
 }
 
 /**
- * After a day a coordinator has at least the credit of a new key again. Any user of an honest one can make it lose more
- * than that, and then it could never pay again.
+ * After a day, credit recovers to at least that of a new key. Otherwise any user could ruin an honest coordinator's
+ * credit permanently.
  */
 function ownLoss(state: WorkerState, coordinator: string, now: number): bigint {
   const { unpaidLoss, lostAt = 0 } = recordOf(state, coordinator)
@@ -90,27 +90,27 @@ function ownLoss(state: WorkerState, coordinator: string, now: number): bigint {
   return Math.abs(now - lostAt) < LOSS_MS || unpaidLoss < earned ? unpaidLoss : earned
 }
 
-/** Hosts that an address counts as which many may have. One that never pays must not keep all others there out. */
+/** A shared address counts as this many hosts, so that one defaulter cannot lock out the rest. */
 const HOSTS_AT_SHARED = 4n
 
 function hostsAt(charged: string): bigint {
   return charged.startsWith(SHARED_ADDRESS) ? HOSTS_AT_SHARED : 1n
 }
 
-/** How long a coordinator, and the others of its host, may have less credit than a new key for its losses. */
+/** How long losses can keep a coordinator and its host below the base credit. */
 const LOSS_MS = 24 * 3600 * 1000
 
-/** A coordinator had work for nothing: that lowers its credit. It may have left before the work was done. */
+/** Deducts unpaid work from a coordinator's credit, even if it has disconnected. */
 export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Charged, units: bigint): void {
   const { state, now } = turn
-  // what its owner took back was for its owner
+  // work for the machine's owner is never a loss
   if (!coordinatorPolicy(state, coordinator).limitsCredit) return
   const losses = membersLosses(state, coordinator, now)
   if (member !== undefined) losses.set(member, (losses.get(member) ?? 0n) + units)
   const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
   const lostBy = largest.map(([who, lost]) => [who, String(lost)] as const)
   saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now, lostBy })
-  // some tasks of a large one fail each day, and would keep all new ones at its host or relay out for good
+  // new coordinators only: a large one's daily failures would lock out all others at its host or relay
   if (charged !== coordinator && isNew(state, coordinator)) addForADay(turn, state.hostLosses, charged, units)
 }
 
@@ -122,7 +122,7 @@ function addForADay({ now }: WorkerTurn, sums: WorkerState['hostLosses'], host: 
   sums.set(host, { units: sum > 0n ? sum : 0n, until: now + LOSS_MS })
 }
 
-/** Notes what a coordinator owes for results that it counts in sums. */
+/** Records a coordinator's debt for results billed in aggregate. */
 export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigint): void {
   const { state } = turn
   const more = units - recordOf(state, coordinator).owedInSum
@@ -131,9 +131,9 @@ export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigin
     addForADay(turn, state.newcomersSums, chargedFor(state, coordinator), more)
 }
 
-/** New coordinators that are remembered while they are away: their keys cost nothing. */
+/** Maximum offline new coordinators to remember, since keys are free. */
 const MOST_REMEMBERED = LIMITS.newCoordinators
-/** Receipts for so many results count as one more of them: a task of a moment costs next to nothing either. */
+/** Covered results that occupy one more slot, since tiny tasks are nearly free too. */
 const COVERS_AS_ONE = 128
 
 export function forgetNewcomers(turn: WorkerTurn): void {
@@ -146,18 +146,17 @@ export function forgetNewcomers(turn: WorkerTurn): void {
 }
 
 /**
- * New coordinators may owe as much together as so many of them alone, and those of one host as much as one: their keys
- * cost nothing. Each further host has one task at a time, or as much as that part of the credit: a few hosts that never
- * pay must not keep all others out.
+ * Sybil limit: new coordinators together get this multiple of the base credit, and one host gets the base. Beyond
+ * that, each host still gets one task or this fraction of the base, so that a few defaulters cannot lock out the rest.
  */
 const MOST_NEW = 8n
 
-/** What all coordinators have here, but for the jobs of the member that this one has set apart. */
+/** All tally parts except those of this coordinator's excluded member. */
 function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: Credit) {
   return apart === undefined ? parts : parts.filter(part => part.coordinator !== coordinator || part.member !== apart)
 }
 
-/** Why a new coordinator has to wait for others of that kind. */
+/** Why a new coordinator is blocked by the shared limit for new coordinators. */
 function newcomersProblem(
   { state, now, tally }: WorkerTurn,
   { coordinator, charged }: Charged,
@@ -175,7 +174,7 @@ function newcomersProblem(
   const mostAt = (host: string): bigint => base * hostsAt(host)
   if (beyondCredit(ofHost, price, mostAt(charged))) return newcomersReason(' on its host', ofHost, mostAt(charged))
   if (charged !== coordinator && !beyondCredit(ofHost, price, base / MOST_NEW)) return undefined
-  // one that offers any price, and never pays it, counts as its host may owe
+  // cap each host's debt, or one absurd unpaid price would exhaust the shared limit
   const ofAll = [...owed].reduce((sum, [host, units]) => sum + (units < mostAt(host) ? units : mostAt(host)), 0n)
   return beyondCredit(ofAll, price, base * MOST_NEW) ? newcomersReason('', ofAll, base * MOST_NEW) : undefined
 }
@@ -189,8 +188,8 @@ function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
 }
 
 /**
- * Why this worker takes no further chunk at this price from a coordinator; undefined when it does. Its owner's may owe
- * any sum: else a large machine with long tasks would run but a few of them at a time.
+ * Why another chunk at this price exceeds the coordinator's credit, if it does. The owner's coordinators have no
+ * limit, which would throttle large machines with long tasks.
  */
 export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint): Reason | undefined {
   const { coordinator, member, charged } = debtor
@@ -209,8 +208,8 @@ export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint):
 }
 
 /**
- * True when this worker takes one chunk beyond the credit of a coordinator. Its results are paid once others have
- * checked them, and these may all wait for the same. The strangers of one host have one such run together.
+ * True if this worker grants one run beyond the limit. This breaks the deadlock where all workers await pay for
+ * results that need each other's checks. Untrusted coordinators share one such run per host.
  */
 export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: string | undefined): boolean {
   const { state, now, tally } = turn
@@ -220,7 +219,7 @@ export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: str
   return (
     credit.unpaid > 0 &&
     credit.limit > 0n &&
-    // a result that was counted in a sum is gone, and would make room for the next, also of another key
+    // aggregated results leave the tally, which would free the extra run again, even for another key
     recordOf(state, coordinator).owedInSum === 0n &&
     (units === 0n || now >= until) &&
     !partsBeside(tally, coordinator, credit).some(
@@ -229,7 +228,7 @@ export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: str
   )
 }
 
-/** Why a coordinator that owed too much is still rejected; undefined once it has paid enough or its time is over. */
+/** Why a coordinator is still rejected for debt; undefined once it has paid enough or the rejection expired. */
 export function debtProblem(turn: WorkerTurn, coordinator: string): Reason | undefined {
   const { state, now } = turn
   const { rejectedUntilMs } = recordOf(state, coordinator)
@@ -246,26 +245,26 @@ export function debtReason(exposure: bigint, limit: bigint, forMs: number): Reas
 }
 
 /**
- * A result that the coordinator saw or accepted, and that ends unpaid, shrinks its credit, whatever the reason: a
- * second key of it can sign any evidence, and a user of it can cause any other.
+ * Any unpaid revealed or accepted result reduces credit, whatever the reason given: a Sybil key can sign any evidence,
+ * and a user can cause any other reason.
  */
 export function countLoss(turn: WorkerTurn, attempt: WorkerAttempt): void {
   if (attempt.state === 'REVEALED' || attempt.state === 'ACCEPTED') addLoss(turn, attempt, attempt.price)
   else if (attempt.state === 'COMMITTED') addWaste(turn, attempt, attempt.price)
 }
 
-/** A coordinator that pays less than this part of what the time comes to has its credit lowered by the difference. */
+/** Pay below 1/N of the time's value counts the shortfall as a loss. */
 const FAIR_PART = 4n
 
 /**
- * A task ran, and its coordinator saw no result. An app can print its answer and then fail, so that lowers the credit
- * too; by a part only, as honest apps fail and honest jobs are aborted.
+ * Counts a run without a revealed result as a loss, since an app can log its answer and then fail. Only in part,
+ * because honest apps fail and honest jobs are aborted.
  */
 export function addWaste(turn: WorkerTurn, task: Charged, units: bigint): void {
   addLoss(turn, task, (units + FAIR_PART - 1n) / FAIR_PART)
 }
 
-/** Notes what a coordinator pays for a result, and what it should have. It cannot pay more than was agreed. */
+/** Records the actual pay for a result, at most the agreed price, and any serious shortfall. */
 export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigint): void {
   const { coordinator, id, price } = attempt
   if (amount >= price) return

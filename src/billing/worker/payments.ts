@@ -27,9 +27,8 @@ import { noteDeed } from '../../verification/worker/coordinator-fairness.ts'
 import type { WorkerTurn } from '../../worker/state.ts'
 
 /**
- * Takes a receipt, also from a rejected coordinator: the results that it pays for are done with. The acknowledgement
- * leaves after the batch that stores the receipt. A receipt that does not add up is not acknowledged, and what it
- * leaves unpaid counts against the credit.
+ * Applies a receipt, even from a rejected coordinator, and drops the results it pays for. The acknowledgement is sent
+ * after the write. A receipt with a wrong total is not acknowledged, and its results still count as debt.
  */
 export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
   const { signer } = turn.state
@@ -68,7 +67,7 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
       for (const { key, attempt } of paid) finishPaid(turn, key, attempt)
       if (paid.length < Math.max(1, signed.receipt.covers.length)) {
         forgetUnexplained(turn)
-        // such receipts need no greeting before them
+        // such receipts can arrive without a handshake
         forgetNewcomers(turn)
       }
     }
@@ -79,7 +78,7 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
   }
 }
 
-/** Each takes a hash, and thousands of results may wait while receipts come. */
+/** Cached: each ID costs a hash, and thousands of results may be pending. */
 const HOLD_IDS = new WeakMap<AttemptId, string>()
 
 function knownHoldId(id: AttemptId): string {
@@ -88,7 +87,7 @@ function knownHoldId(id: AttemptId): string {
   return holdId
 }
 
-/** Finished results that are not paid and that a receipt covers, by the hold for each. */
+/** Unpaid results that a receipt covers, by hold ID. */
 function unpaidResults({ state }: WorkerTurn, coordinator: string, covers: readonly string[]) {
   const covered = new Set(covers)
   const unpaid = new Map<string, { readonly key: string; readonly attempt: FinishedAttempt }>()
@@ -105,7 +104,7 @@ function acceptedPrice(attempt: FinishedAttempt | undefined): bigint | undefined
   return attempt?.state === 'ACCEPTED' ? attempt.price : undefined
 }
 
-/** A receipt may come without the verdict on some of its results, which was lost: these share what the others leave. */
+/** Results whose verdict was lost share the remainder of the receipt's amount. */
 function sharePay(turn: WorkerTurn, paid: readonly FinishedAttempt[], amount: bigint): void {
   let left = paid.reduce((rest, attempt) => rest - (acceptedPrice(attempt) ?? 0n), amount)
   for (const attempt of paid) {
@@ -144,7 +143,7 @@ function acknowledge(turn: WorkerTurn, peer: string): void {
   turn.send(peer, { receiptAck: { seq: last.receipt.seq, hash: fromHex(last.hash), signature } })
 }
 
-/** Keeps the proof, and rejects the coordinator for good. */
+/** Stores the proof and bans the coordinator permanently. */
 function rejectForGood(turn: WorkerTurn, coordinator: string, proof: EquivocationProof): void {
   if (recordOf(turn.state, coordinator).proof !== undefined) return
   saveRecord(turn, coordinator, { proof })
@@ -154,9 +153,8 @@ function rejectForGood(turn: WorkerTurn, coordinator: string, proof: Equivocatio
 }
 
 /**
- * Writes all receipts that a worker keeps, with the results that they pay for, as one signed file. The text comes in
- * pieces.
- * @param at when it is made, milliseconds
+ * Streams all stored receipts and their results as one signed file.
+ * @param at creation time, milliseconds
  */
 export async function* lifetimeReceipt(store: Store, signer: Signer, at: number): AsyncGenerator<string> {
   const records = [...(await loadRecords(signer.self, signer, store))].sort(([a], [b]) => (a < b ? -1 : 1))

@@ -10,16 +10,15 @@ import {
 } from '../../worker/attempts.ts'
 import { chargedFor, isNew, recordOf, type WorkerAccounts } from './accounts.ts'
 
-/** What a coordinator has here, as far as it is charged alike and for the same user. Leases count as extra runs too. */
+/** Totals for one (coordinator, charged host, member). `extraRuns` includes leases. */
 interface Part extends KeptResults {
   readonly isNew: boolean
   /** expected length of its next task, milliseconds */
   readonly runMs: number
-  /** leases that wait or run, by job */
+  /** queued or running leases, by job */
   readonly leases: Map<string, number>
-  /** all of these */
+  /** total of `leases` */
   live: number
-  /** of these, those that wait */
   queued: number
   inputBytes: number
   /** expected pay, units */
@@ -42,10 +41,7 @@ export interface Outstanding {
   readonly extraExposure: bigint
 }
 
-/**
- * What coordinators have here, in sums. Thousands of results can wait for a coordinator: to look at each of them for
- * every message would keep a worker busy with nothing else.
- */
+/** Per-coordinator totals, so that a message does not require scanning thousands of pending results. */
 export class Tally {
   readonly parts: Part[] = []
   readonly #state: TallySource
@@ -57,7 +53,7 @@ export class Tally {
     for (const attempt of state.attempts.unfinished.values()) this.count(attempt, 1)
   }
 
-  /** @param by 1 for an attempt that comes, -1 for one that goes */
+  /** @param by 1 to add the attempt, -1 to remove it */
   count(attempt: WorkerAttempt, by: 1 | -1): void {
     const part = this.#partOf(attempt)
     if (isFinished(attempt)) return countResult(part, attempt, by)
@@ -76,7 +72,7 @@ export class Tally {
     const key = member === undefined ? charged : `${charged}\n${member}`
     const known = parts.get(key)
     if (known !== undefined) return known
-    // no spread before these fields: that would take most of the time of a turn
+    // an object spread here would dominate the turn's CPU time
     const part: Part = Object.assign(noResultsOf(whose), {
       isNew: isNew(this.#state, coordinator),
       runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),

@@ -9,16 +9,16 @@ import { COALITION, drawByHost } from './hosts.ts'
 import { noteLeftOut } from './left-out.ts'
 import { isNamed } from '../trust.ts'
 
-// A liar that runs a coordinator can keep the other hosts busy, until the lot for a check falls on its accomplice. No
-// job can wait for each host that is drawn. So a chunk remembers them, and each that was passed over costs a check.
+// An attacker with its own coordinator can keep honest hosts busy until the draw selects an accomplice. A job cannot
+// wait for every drawn host, so chunks record them, and each skipped host cancels one check.
 
-/** Many honest jobs end with one late check, and two lots give liars less than half of the hosts being busy does. */
+/** Honest jobs often have one late check, and a second draw helps attackers less than half the hosts being busy. */
 const FREE_PASSES = 1
 
 /**
- * Draws a worker to run a chunk beside others. The lot falls on any host, and is drawn again until that one is ready.
- * @param all those that the lot is among, beside those that have to pause because their leases came to nothing
- * @param ready those of them that may have the chunk
+ * Draws a verifier among all hosts, redrawing until a ready one is selected.
+ * @param all candidates; workers in lease backoff are added
+ * @param ready candidates that can take the chunk now
  */
 export function drawChecker(
   turn: Turn,
@@ -36,13 +36,13 @@ export function drawChecker(
   }
   noteLeftOut(state, job, chunk)
   const readyHosts = new Set(ready.map(hostOf))
-  // in a dispute also those that work elsewhere or wait for their pay: liars may be most of the rest
+  // disputes include busy and unpaid hosts: a coalition may be most of the rest
   const isAmongAll = resultsDiffer(chunk) && ready.some(({ peer }) => !isNamed(state, peer))
   let others = [...(isAmongAll ? workersThere(state, job) : all), ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
   const lot = [...ready, ...others]
-  // one key for each host that is still there: new keys cost nothing
+  // keep one key per remaining host, since keys are free
   const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
   for (;;) {
     const worker = drawByHost([...ready, ...others], state.chance) as WorkerView
@@ -57,12 +57,12 @@ export function drawChecker(
   }
 }
 
-/** The wait for one that was drawn counts as so many chunk times at least: it may have ended early. */
+/** Minimum look-back in chunk durations, as the wait for a drawn host may have ended early. */
 const HELD_UP_TIMES = 2
 
 /**
- * How many may be passed over at no cost: any number where half of the hosts can be had for a lot. Who delivers before
- * or after says nothing of that: a liar can keep the others busy just while the lots are drawn.
+ * Number of hosts that may be skipped at no cost; unlimited if half the hosts are available. Measured at draw time,
+ * because an attacker can keep hosts busy just then.
  */
 function freePassesOf(
   { state, now }: Turn,
@@ -74,14 +74,14 @@ function freePassesOf(
   const late = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(({ isCheck }) => isCheck === true)
   const voters = revealedAttempts(chunk)
   const there = workersThere(state, job)
-  // a lot can leave out half of the hosts, as they work elsewhere or wait for their pay, and liars be most of the rest
+  // count busy and unpaid hosts too: the draw may omit half the hosts, leaving mostly the coalition
   const able = there.filter(worker => mayRun(job, chunk, worker, Infinity))
   const hosts = new Set([...voters, ...able, ...lot, ...late].map(hostOf)).size
   const shareOf = (workers: readonly WorkerView[]): number => new Set([...voters, ...workers].map(hostOf)).size / hosts
   const delivering = (since: number): readonly WorkerView[] =>
     lot.filter(worker => (job.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
   if (late.length > 0) {
-    // runs that were under way at its lease end in the first two thirds of the wait, also at hosts that are busy next
+    // ignore the first two thirds of the wait: earlier runs finish then, even on hosts that become busy
     const since = Math.max(...late.map(({ leasedAt }) => now - (now - leasedAt) / 3))
     return shareOf(delivering(since)) < 0.5 ? FREE_PASSES : Infinity
   }
@@ -90,11 +90,11 @@ function freePassesOf(
   const since = Math.min(drawnAt, now - HELD_UP_TIMES * (usualMsOf(job, there) ?? 0))
   const delivered = delivering(since)
   if (shareOf([...delivered, ...notHeldUp(job, ready, since)]) < 0.5) return 0
-  // busy hosts may look idle, so more have to deliver than may cheat together
+  // busy hosts may look idle, so more must deliver than can collude
   return shareOf(delivered) <= COALITION ? FREE_PASSES : Infinity
 }
 
-/** Those that have no run of another job, and none of this one from before that time. */
+/** Workers with no run of another job, and none of this job leased by `since`. */
 function notHeldUp(job: Job, workers: readonly WorkerView[], since: number): readonly WorkerView[] {
   const runs = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
   const heldUp = new Set(runs.filter(({ leasedAt }) => leasedAt <= since).map(hostOf))
@@ -104,7 +104,7 @@ function notHeldUp(job: Job, workers: readonly WorkerView[], since: number): rea
 }
 
 /**
- * Workers that have no result for a chunk, although they were drawn before one of these hosts, and could give one.
+ * Workers drawn before one of `checkers` that could deliver a result but have not.
  * @param checkers hosts whose checks agree
  */
 export function passedOver(
@@ -115,7 +115,7 @@ export function passedOver(
 ): readonly WorkerView[] {
   const drawn = workersOf(state, chunk.drawn)
   const hosts = drawn.map(hostOf)
-  // one that has left has lost its place
+  // a departed verifier counts as drawn last
   const last = Math.max(0, ...checkers.map(host => (hosts.includes(host) ? hosts.indexOf(host) : hosts.length)))
   const voters = new Set(revealedAttempts(chunk).map(hostOf))
   const unpaid = new Set(resultsDiffer(chunk) ? heldBack(state, job) : [])
@@ -127,16 +127,16 @@ export function thereOrPaused(state: CoordinatorState, job: Job): readonly Worke
   return [...workersThere(state, job), ...pausedWorkers(state, job)]
 }
 
-/** Workers that have lost their award with their leases, and will bid again. */
+/** Workers in lease backoff: they lost their award and will bid again. */
 export function pausedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return workersOf(state, job.expiries.keys()).filter(worker => !job.awards.has(worker.peer) && mayDeliver(job, worker))
 }
 
-/** False for one that has left, or will get no lease: it does not bid, asks too much, or is taken back soon. */
+/** False if the worker left or will get no lease: it does not bid, is too expensive, or is about to be reclaimed. */
 function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
   if (offer === undefined || offer.suspended !== undefined) return false
   const whyNot = job.explanations.get(peer) ?? []
-  // a line that was too full for its heartbeats is so for its next bid too
+  // a link too congested for heartbeats also delays the next bid
   const mayReturn = job.askedAt < (job.expiries.get(peer)?.until ?? -Infinity) + RETURN_MS
   const pauses = whyNot.every(({ code }) => code === 'LEASES_EXPIRED' || (code === 'NO_ANSWER' && mayReturn))
   return inFlight.ofJob(job.record.id) > 0 || pauses

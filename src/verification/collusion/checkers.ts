@@ -16,8 +16,8 @@ import { isProven, isTrusted } from '../trust.ts'
 import { CHUNK_TIMES, factsOf, hasRunsLeft, patienceFor, worksElsewhere } from './turn-facts.ts'
 
 /**
- * Proven workers that take part: they check the others. Until half of the hosts are proven only trusted ones do: a
- * coalition with quick machines is proven first, and would check itself.
+ * Proven participants that act as verifiers. Only trusted ones qualify until half the hosts are proven: a fast
+ * coalition is proven first and would verify itself.
  */
 export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
   const { state, now } = turn
@@ -36,8 +36,8 @@ function trustedOf({ state, now }: Turn, job: Job, workers: readonly WorkerView[
 }
 
 /**
- * Those of `provenAwards` that the checks of a chunk are for. Where its results differ, only trusted ones: a coalition
- * may be most of the proven hosts, and would outvote the honest ones there and have them struck.
+ * The `provenAwards` for which a chunk's checks are reserved. In a dispute, only trusted ones: a coalition may be most
+ * of the proven hosts and get honest ones struck.
  */
 export function provenCheckers(
   turn: Turn,
@@ -49,17 +49,17 @@ export function provenCheckers(
   return resultsDiffer(chunk) ? trustedOf(turn, job, checkers) : checkers
 }
 
-/** Who works elsewhere, or is of another numeric class, adds nothing to that half: the rest may be a coalition. */
+/** Busy hosts and other numeric classes do not count towards the proven half: the rest may be a coalition. */
 function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): readonly WorkerView[] {
   const { state } = turn
   const { checkers } = factsOf(turn, job)
   const known = checkers.get(chunkNumericClass(chunk))
   if (known !== undefined) return known
   const fits = (worker: WorkerView): boolean => fitsClassOf(job, chunk, worker)
-  // nor does one that is left out: each round asks it again, and liars can show their results just then
+  // nor do excluded hosts: each round polls them again, and attackers can time their reveals to that
   const isThere = ({ peer }: WorkerView): boolean => takesPart(turn, job, peer) && !job.explanations.has(peer)
   const there = proven().filter(worker => fits(worker) && isThere(worker))
-  // those that are left out, or pause, count among the hosts: a coalition may be half of the rest
+  // excluded and paused hosts count in the total: a coalition may be half of the rest
   const all = [
     ...participants(state, job),
     ...outOfCredit(state, job),
@@ -71,7 +71,7 @@ function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonl
   return found
 }
 
-/** False while a stranger must not get a chunk that others have begun, see `fairDrawsOf` and missing-hosts.ts. */
+/** False while an untrusted worker may not verify this chunk. See `fairDrawsOf` and missing-hosts.ts. */
 export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
   const { state, now } = turn
   if (isTrusted(state, worker.peer, now, job.record.user)) return true
@@ -80,16 +80,16 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
   return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }
 
-/** True while a stranger must not check a chunk, however little it asks: see `affordsTooFew`. */
+/** True while untrusted workers may not verify at any price. See `affordsTooFew`. */
 export function waitsForMoney(turn: Turn, job: Job, { peer }: WorkerView): boolean {
   if (!isAdaptive(job) || isTrusted(turn.state, peer, turn.now, job.record.user)) return false
   return (factsOf(turn, job).affordsTooFew ??= affordsTooFew(turn, job))
 }
 
 /**
- * True when this worker may run a chunk that another one runs or has run: lots decide among all that could. The first
- * one to be free would often be of the other's coalition, and keep itself free for that.
- * @param ofProven draws from the proven ones, and not from all that take part
+ * True if the random draw lets this worker replicate the chunk. First come, first served would favor an accomplice
+ * that stays idle.
+ * @param ofProven draw among proven workers only
  */
 export function isTurnOf(
   turn: Turn,
@@ -100,7 +100,7 @@ export function isTurnOf(
   ofProven: boolean
 ): boolean {
   const isCheck = isAdaptive(job) && openAttempts(chunk).length > 0
-  // a host with many cheap keys wins nearly every lease, and could hand a chunk from key to key until it fails
+  // also draw for recycled chunks: a host with cheap Sybil keys could pass one between them until it fails
   if (!isCheck && (worker.network === undefined || !wasHandedAround(chunk))) return true
   if (isCheck && waitsForMoney(turn, job, worker)) return false
   const before = standingLot(turn, job, chunk)
@@ -118,19 +118,19 @@ export function isTurnOf(
   return drawn.peer === worker.peer
 }
 
-/** The last lot for a chunk, while its worker is waited for. */
+/** The chunk's latest draw, while its worker is still awaited. */
 function standingLot(turn: Turn, job: Job, { index }: Chunk) {
   const lot = job.secondWorkers.get(index)
   const stands = lot !== undefined && turn.now - lot.at < patienceFor(turn, job) && takesPart(turn, job, lot.peer)
   return stands ? lot : undefined
 }
 
-/** The time of one that is asked for its bid begins with the end of the round, which any stranger can keep open. */
+/** For a worker that is still bidding, the wait starts when the round ends, which any peer can delay. */
 function waitedFrom({ now }: Turn, { awards, round }: Job, { peer }: WorkerView): number {
   return awards.has(peer) || round === undefined ? now : round.endsAt
 }
 
-/** True for a worker that has an award, or is asked for a new bid just now, and can have a chunk soon. */
+/** True if the worker has an award or is bidding, and can take a chunk soon. */
 function takesPart(turn: Turn, job: Job, peer: string): boolean {
   const { awards, round } = job
   if (!awards.has(peer) && round?.waiting.has(peer) !== true && round?.bids.has(peer) !== true) return false
@@ -140,8 +140,8 @@ function takesPart(turn: Turn, job: Job, peer: string): boolean {
 }
 
 /**
- * Those of these that work elsewhere, where that is most hosts. They stay in the lot, and cost a check when it falls on
- * them: else a coalition that keeps itself free would be nearly all that are drawn.
+ * Busy workers, if they are most hosts. They stay in the draw and cancel a check when drawn; otherwise an idle
+ * coalition would win nearly every draw.
  */
 function passedElsewhere(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
   const away = new Set(workers.filter(worker => worksElsewhere(turn, job, worker)))
@@ -149,12 +149,12 @@ function passedElsewhere(turn: Turn, job: Job, workers: readonly WorkerView[]): 
   return 2 * independentAmong(free) < independentAmong(workers) ? [...away] : []
 }
 
-/** A chunk is kept for proven workers for so long at least. */
+/** Minimum time a check is reserved for proven workers. */
 const FOR_PROVEN_MS = 10_000
 
 /**
- * True for a chunk that another worker has, and that a proven worker can check. It is kept for them for a while only:
- * they may be few, and hold back what they have. Not where the lot can fall on none: the first to ask would have it.
+ * True while the chunk's check is reserved for proven workers. The reservation expires, since they may be few and may
+ * stall. It requires a candidate, or the first worker to ask would win.
  */
 export function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
   const { state, now } = turn
@@ -163,7 +163,7 @@ export function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => re
   const since = Math.max(...open.map(({ leasedAt }) => leasedAt))
   const isKept = now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)
   const lot = standingLot(turn, job, chunk)
-  // each change would be a new lot: liars can wait for the end of that while, and have half of the hosts proven or not
+  // keep a pending draw: attackers could force redraws by outwaiting the reservation or toggling the proven half
   if (lot !== undefined) return lot.ofProven && (isKept || !isTrusted(state, lot.peer, now, job.record.user))
   const mayBeDrawn = (worker: WorkerView): boolean =>
     mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer)

@@ -22,14 +22,14 @@ import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION } from './hosts.ts'
 
-// A stranger can claim a numeric class that is one host short, and then never give the result that is missing there.
-// So a chunk that a class does not decide begins again in another, and its job avoids that class for a while.
+// An attacker can claim a numeric class that is one host short and withhold the missing result. So a stuck chunk
+// restarts in another class, and its job avoids the first for a while.
 
-/** Has a chunk begin again. False where no other class could decide it: the same workers would do no better. */
+/** Restarts a chunk in another class. Returns false if no other class could decide it. */
 export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisiveClasses(turn, job)): boolean {
   const begun = chunkNumericClass(chunk) ?? ''
   if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
-  // one that has died out may come back
+  // do not avoid a class that merely vanished: it may return
   if (classes.has(begun)) {
     job.avoidedClasses.add(begun)
     job.avoidance.since = turn.now
@@ -48,8 +48,8 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
 }
 
 /**
- * No other class can tell which of these results is wrong, so one that most do not share has failed its check. Else a
- * liar would be rid of each audit that finds a lie, and those that find none would let all others count.
+ * No other class can judge these results, so any without a majority counts as a failed check. Otherwise a malicious
+ * worker could escape exactly the audits that would expose it.
  */
 function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
   const results = revealedAttempts(chunk)
@@ -66,12 +66,12 @@ function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySe
   return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
 }
 
-/** How long a class has for a result that is missing, and how long it is avoided at first. */
+/** Timeout for a missing result in a class, and the initial avoidance period. */
 function patienceMs(job: Job): number {
   return 2 * filesDueMs(job)
 }
 
-/** Runs that a class may lose for one result. A stranger could wear a chunk out long before the time is over. */
+/** Maximum lost runs per result. An attacker could exhaust a chunk's attempts long before the timeout. */
 const MOST_LOST = 8
 
 function lostRuns(chunk: Chunk): number {
@@ -82,16 +82,16 @@ function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): L
   const [numericClass, results] = [chunkNumericClass(chunk), resultsOf(chunk).length]
   if (before === undefined || before.numericClass !== numericClass || results > before.results)
     return { numericClass, results, lostBefore: lostRuns(chunk), ms: 0, seenAt: now }
-  // one that is audited has waited for its batch before
+  // do not count the time an audited result waited for its batch
   const moreMs = lacksResult(chunk) ? Math.max(0, now - before.seenAt) : 0
-  // after a break workers need their time again
+  // the timeout restarts after an outage
   return { ...before, ms: Math.min(before.ms + moreMs, now - state.heardSince), seenAt: now }
 }
 
 /**
- * Moves chunks whose next result only a few hosts could give, and has not come in twice the time of a task, while a
- * worker of another class has nothing to do. In a class that is avoided already, only audits have that time.
- * Else the coordinator runs them, if it can. One that loses many runs there is moved at once.
+ * Moves a chunk whose next result is overdue and depends on a few hosts, if another class has an idle worker;
+ * otherwise tries a reference run. The timeout is skipped after many lost runs and, except for audits, in an avoided
+ * class.
  */
 export function leaveSlowClasses(turn: Turn, job: Job): void {
   if (!comparesByClass(job)) return
@@ -122,8 +122,8 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
 }
 
 /**
- * A stranger can have an honest class avoided, and hold the job in one that depends on itself. The time doubles while
- * no chunk gets done: one that no class can decide would have many runs without pay.
+ * Expires avoidance, since an attacker can get an honest class avoided. The period doubles while nothing completes, to
+ * limit unpaid runs of an undecidable chunk.
  */
 function endAvoidance(job: Job, now: number): void {
   const { avoidance, avoidedClasses, record } = job
@@ -134,7 +134,7 @@ function endAvoidance(job: Job, now: number): void {
   avoidance.verified = record.verified
 }
 
-/** One that was asked for and is not shown may never be. */
+/** Excludes results with an outstanding reveal request, which may never be answered. */
 function resultsOf(chunk: Chunk): readonly Attempt[] {
   return attemptsIn(chunk, 'COMMITTED', 'REVEALED').filter(
     attempt => attempt.state !== 'COMMITTED' || attempt.reveal.askedAt === undefined
@@ -144,17 +144,17 @@ function resultsOf(chunk: Chunk): readonly Attempt[] {
 function lacksResult(chunk: Chunk): boolean {
   const open = openAttempts(chunk)
   if (open.length === 0 || open.some(({ trusted }) => trusted)) return false
-  // the quorum does not grow while a copy runs, and strangers can see to it that one always does
+  // the quorum does not grow while a speculative copy runs, and attackers can keep one running
   return resultsOf(chunk).length < Math.max(chunk.quorum, open.length)
 }
 
-/** Audits and disputes that are cut short would be left to accomplices, which answer at once. */
+/** Cutting audits and disputes short would favor accomplices, which respond instantly. */
 function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
   if (!chunk.disputed) return chunk.audit === undefined && resultsOf(chunk).length > 0
   return !chunk.attempts.some(attempt => attemptIsLive(attempt.state)) && !canBeTaken(state, job, chunk)
 }
 
-/** True where the hosts that run a chunk, or could, may all cheat together. */
+/** True if the hosts that run or could run the chunk might all collude. */
 function isLeftToFew({ state }: Turn, job: Job, chunk: Chunk): boolean {
   const running = attemptsIn(chunk, 'LEASED', 'RUNNING')
   const able = workersThere(state, job).filter(

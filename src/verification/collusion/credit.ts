@@ -13,28 +13,28 @@ import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
 import { isProven, isTrusted } from '../trust.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
-// A worker does only so much without pay, and is paid only for results that were checked. With long chunks all could
-// use up their credit before any result is checked. The job would stop, or be left to those who cheat together.
+// Workers extend limited credit, and only verified results are paid. With long chunks, all could exhaust their credit
+// before anything is verified, stalling the job or leaving it to a coalition.
 
-/** True where nothing but the runs of other workers can check a result. */
+/** True if only other workers can verify a result. */
 export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean {
   return isAdaptive(job) && !canRunReference(state, job)
 }
 
-/** How many undecided chunks the credit of a usual worker lasts for; without end where none has to be spared. */
+/** Undecided chunks that a typical worker's credit covers; Infinity if credit need not be rationed. */
 export function runsOnCredit({ state, now }: Turn, job: Job): number {
   if (!needsCreditForChecks(state, job)) return Infinity
   const { needs, record } = job
   if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
   const all = workersThere(state, job)
-  // an estimate may be wrong, and liars are quick
+  // assume the timeout until measured: estimates can be wrong, and forged results are instant
   const price = chunkPrice(needs, usualMsOf(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
   const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
   return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
 }
 
 /**
- * How many chunks may be under way, so that the workers have credit left for their checks.
+ * Maximum undecided chunks that leave workers enough credit for the checks.
  * @param each see `runsOnCredit`
  */
 export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): number {
@@ -47,13 +47,13 @@ export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): n
   return Math.max(1, Math.floor((hosts * each) / (2 * waiting)))
 }
 
-/** A run is taken to be held back when it has had so many times as long as others took. */
+/** A run counts as stalled after this multiple of the typical duration. */
 const HELD_BACK_TIMES = 8
 
 /**
- * True for a host that may begin a chunk beyond `mostUndecidedOf`, to show how long one takes. Else those that hold the
- * first runs back would stop the job: no check is late before enough hosts have shown that.
- * @param beyond how many such chunks there are
+ * True if a host may start a chunk beyond `mostUndecidedOf` to provide a timing. No check is late until enough hosts
+ * have timings, so stalling the first runs would otherwise stop the job.
+ * @param beyond chunks already over the limit
  */
 export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
   const { durations, hostMs, active } = job
@@ -65,8 +65,8 @@ export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerVie
 }
 
 /**
- * Runs that each host may still have, once some wait for their pay; undefined before. Those that cheat together give
- * any credit, and would be left to be drawn again and again: so none has more than a usual worker.
+ * Remaining runs per host once some await payment; undefined before. Capped at a typical worker's credit, since a
+ * coalition extends any credit and would win every draw.
  * @param each see `runsOnCredit`
  */
 export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map<string, number> | undefined {
@@ -74,7 +74,7 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   if (unpaid.size === 0) return undefined
   const open = chunksAt(job, job.active).flatMap(openAttempts)
   const runs = new Map(workersThere(state, job).map(worker => [hostOf(worker), 0]))
-  // of one more than so many hosts, one is honest
+  // any larger set contains an honest host
   const liars = Math.floor(COALITION * runs.size)
   for (const host of open.map(hostOf)) runs.set(host, (runs.get(host) ?? 0) + 1)
   // owners may lend less than is usual
@@ -83,30 +83,30 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   return new Map([...runs].map(([host, count]) => [host, most - count]))
 }
 
-/** What a worker with the usual settings lets this coordinator owe, units. It grows once the first has been paid. */
+/** Credit limit of a worker with default settings, in units. Grows once the base credit has been paid. */
 function creditAt({ ledger }: CoordinatorState, worker: string): bigint {
   const paid = ledger.account(peerAccount(worker)).creditsPosted
   return paid < BASE_CREDIT ? BASE_CREDIT : creditLimit(BASE_CREDIT, paid, 0n)
 }
 
-/** How many newcomers have to agree on a result. */
+/** Number of unproven workers that must agree. */
 function votesOfNewcomers({ policy: { epsilon } }: Job): number {
   return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
 }
 
-/** Workers that do not bid until they are paid. They are there all the same. */
+/** Workers that stopped bidding until they are paid. They still count as present. */
 export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) =>
     why?.code === 'CREDIT_LIMIT' && hasPayToCome(state, peer) ? (state.workers.get(peer) ?? []) : []
   )
 }
 
-/** Any stranger can say that it waits for its pay. Where none is to come, a job would wait for good. */
+/** Validates a claim to be awaiting payment; a false one would stall the job forever. */
 export function hasPayToCome(state: CoordinatorState, peer: string): boolean {
   return state.workers.get(peer)?.undecidedAt !== undefined || hasUndecided(state, peer)
 }
 
-/** What is decided does not count: a worker gets that when it asks. */
+/** Excludes decided results, which are paid on request. */
 function hasUndecided({ ledger, unpaid }: CoordinatorState, peer: string): boolean {
   return ledger.account(peerAccount(peer)).creditsPending > (unpaid.get(peer) ?? 0n)
 }
@@ -114,7 +114,7 @@ function hasUndecided({ ledger, unpaid }: CoordinatorState, peer: string): boole
 /** Time for a worker to be paid, and to bid in the next round. */
 const BIDS_AGAIN_MS = 10_000
 
-/** At each tick. */
+/** Called on each tick. */
 export function noteUndecided({ state, now }: Turn): void {
   for (const worker of state.workers.values()) {
     if (hasUndecided(state, worker.peer)) worker.undecidedAt = now
@@ -138,15 +138,15 @@ export function workersThere(state: CoordinatorState, job: Job): readonly Worker
   return [...new Set([...participants(state, job), ...heldBack(state, job)])]
 }
 
-/** How many hosts these are. A coalition is a share of them, and may be all that bid. */
+/** Number of present hosts. The coalition bound refers to these, since it may be all the bidders. */
 export function hostsThere(state: CoordinatorState, job: Job): number {
   return independentAmong(workersThere(state, job))
 }
 
 /**
- * Tells whether a chunk can get another run now. It cannot while no more than half of the hosts bid or have it: those
- * that cheat together never wait for their pay, and would be drawn.
- * @param runsLeft see `runsLeftOf`: a host without any is not drawn either, even if it bids
+ * Returns a predicate: can a chunk get another run now? Over half the hosts must bid or already have it, since a
+ * coalition never waits for pay and would win the draw.
+ * @param runsLeft see `runsLeftOf`; hosts with none left do not count as bidding
  */
 export function fairDrawsOf(
   state: CoordinatorState,
@@ -167,20 +167,20 @@ export function fairDrawsOf(
   }
 }
 
-/** Leases of a chunk that come to nothing before it counts as handed around. */
+/** Wasted leases after which a chunk counts as handed around. */
 const MOST_IN_VAIN = 4
 
-/** Once is enough for files that did not come: the next worker has more time for them. */
+/** One undelivered result suffices, since each extends the next worker's timeout. */
 export function wasHandedAround(chunk: Chunk): boolean {
   return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN || undelivered(chunk).length > 0
 }
 
 /**
- * Tells whether a chunk is to be drawn among all, see extra-runs.ts. Those that bid for it may all cheat together, and
- * could give it back in turns for good, while those who lend a run are never asked.
+ * Returns a predicate: must a chunk be drawn among all hosts (see extra-runs.ts)? Its bidders might collude and return
+ * it forever, while workers offering an extra run are never asked.
  */
 export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk) => boolean {
-  // each idle worker asks about each chunk that waits, and an answer takes a look at all workers
+  // memoized: called per idle worker and waiting chunk, and each call scans all workers
   const known = new Map<Chunk, boolean>()
   return chunk => {
     if (!wasHandedAround(chunk)) return false

@@ -11,9 +11,8 @@ import { awardedWorkers } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
 /**
- * Numeric classes in which the workers with an award could decide a chunk if they all agreed. A lease in any other
- * class would be for nothing. Workers say themselves which is theirs: a class with no more of the hosts than may cheat
- * together may be theirs alone, and no other worker could check it.
+ * Numeric classes whose awarded workers could decide a chunk; a lease elsewhere would be wasted. Classes are
+ * self-declared, so one no larger than a coalition might contain only colluders.
  */
 export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): readonly string[] {
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
@@ -22,45 +21,45 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
     const size = independentAmong(workers)
-    // its submitter believes any workers that agree
+    // with fixed replicas, any agreeing workers suffice
     if (fixed !== undefined) return size >= fixed
     const isCheckedHere = size === 1 && canRunReference(state, job, numericClass)
     if (size <= most && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
-  // those without an offer, as after a break, would all count for an empty class, which liars can claim too
+  // workers without an offer, as after an outage, would inflate the empty class, which attackers can claim
   const known = comparesByClass(job) ? awarded.filter(({ offer }) => offer !== undefined) : awarded
   const classes = byNumericClass(job, known)
   const able = [...classes].filter(isDecisive).map(([numericClass]) => numericClass)
   if (able.length > 0 || fixed !== undefined || !comparesByClass(job)) return able
-  // else one more host in its class would stop the job, see `needsCheckHere`
+  // otherwise one more host in the coordinator's class would stall the job; see `needsCheckHere`
   return [...classes.keys()].filter(numericClass => canRunReference(state, job, numericClass))
 }
 
-/** Those of `ableClasses` in which chunks begin: the ones that the job avoids come last. */
+/** The `ableClasses` in which chunks may start. Avoided classes are a last resort. */
 export function decisiveClasses(turn: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
   const all = ableClasses(turn, job)
   const untried = all.filter(numericClass => !job.avoidedClasses.has(numericClass))
   if (untried.length > 0) return new Set(untried)
-  // only one: else a chunk that no class can decide would go from one to the other without end, and without pay
+  // only one, or an undecidable chunk would bounce between classes forever, unpaid
   return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
 }
 
 function mostLiars(state: CoordinatorState, job: Job, hosts = 0): number {
-  // a chunk stays in its class: hosts that are back later could not check it
+  // count recently seen hosts: a chunk stays in its class, so they could not verify it on return
   const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
   return COALITION * Math.max(hosts, hostsThere(state, job), expected)
 }
 
 /**
- * True for a chunk in the coordinator's class while that may be of liars alone. One stranger may begin chunks there, as
- * the coordinator checks it, and its accomplices could then claim the class to do that instead.
+ * True if the chunk is in the coordinator's class and that class might contain only colluders. One worker may start
+ * chunks there because reference runs verify it; its accomplices must not take that over.
  */
 export function needsCheckHere(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const begun = chunkNumericClass(chunk)
   if (!comparesByClass(job) || !canRunReference(state, job, begun)) return false
   const alike = workersThere(state, job).filter(worker => workerClass(job, worker) === begun)
-  // beside a trusted worker many strangers may begin chunks, more than the coordinator could check
+  // with a trusted worker, more chunks may start than the coordinator could verify
   if (alike.some(({ peer }) => decidesAlone(state, job, peer, now))) return false
   return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= mostLiars(state, job)
 }

@@ -16,8 +16,8 @@ import { hostsAreMissing } from './missing-hosts.ts'
 import { mayCheck } from './checkers.ts'
 import { patienceFor } from './turn-facts.ts'
 
-// Workers that wait for their pay could wait for each other's checks for good. So each lends one extra run, and a
-// coordinator uses these for one chunk at a time: all can be drawn for that chunk, and its pay frees them for the next.
+// Unpaid workers can deadlock on each other's checks. So each offers one run beyond its credit limit. The coordinator
+// spends these on one chunk at a time: any worker can be drawn for it, and its pay frees them for the next.
 
 interface Waiting {
   readonly job: Job
@@ -25,8 +25,8 @@ interface Waiting {
 }
 
 /**
- * At each tick: has a chunk checked that no worker can take within its credit.
- * @param jobs those that run or are stalled
+ * Called on each tick. Leases a check that no worker can take within its credit.
+ * @param jobs running or stalled jobs
  */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
   const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
@@ -42,7 +42,7 @@ export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
   lease(turn, job, chunk, award, worker, { isExtra: true })
 }
 
-/** Also without one that lends a run: those who bid are held to the usual credit once anybody says that it waits. */
+/** Can be true without extra-run offers: bidders are capped at typical credit once any worker awaits payment. */
 function mayNeedThem({ state }: Turn, job: Job): boolean {
   return job.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
 }
@@ -54,7 +54,7 @@ function hasMoney(turn: Turn, job: Job): boolean {
   return isEnough() || (releaseUnused(turn, job) && isEnough())
 }
 
-/** The chunk that has the extra runs. One for which no worker is left must not keep them from others. */
+/** The chunk currently using the extra runs. One with no eligible worker left must not block others. */
 function withExtraRuns({ state }: Turn, jobs: readonly Job[]): Waiting | undefined {
   for (const job of jobs)
     for (const chunk of chunksAt(job, job.active)) {
@@ -74,7 +74,7 @@ function oldestStuck(turn: Turn, jobs: readonly Job[]): Waiting | undefined {
   return undefined
 }
 
-/** True for a chunk that needs another run, and gets none before workers are paid, not even here. */
+/** True if the chunk needs a run and can get none, not even a reference run, until workers are paid. */
 function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
   if (attemptsWanted(chunk) === 0) return false
   if (isAdaptive(job) && canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
@@ -84,7 +84,7 @@ function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
   return !bidding.some(worker => mayCheck(turn, job, chunk, worker))
 }
 
-/** The lot is among all, and holds for a while: one whose extra run is not paid yet must not leave it to liars. */
+/** Draws among all hosts and waits for the winner, whose last extra run may be unpaid: a redraw favors attackers. */
 function drawn(turn: Turn, job: Job, chunk: Chunk): WorkerView | undefined {
   const { state, now } = turn
   const able = workersThere(state, job).filter(worker => mayRun(job, chunk, worker, now))

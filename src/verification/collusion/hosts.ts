@@ -1,6 +1,6 @@
 import type { WorkerView } from '../../coordinator/state.ts'
 
-/** One worker of each host network: keys cost nothing, so that those of one host may all be of one owner. */
+/** One worker per host. Keys are free, so a host's workers may be Sybil identities. */
 export function onePerNetwork(workers: readonly WorkerView[]): readonly WorkerView[] {
   const seen = new Set<string>()
   return workers.filter(({ network }) => {
@@ -11,7 +11,7 @@ export function onePerNetwork(workers: readonly WorkerView[]): readonly WorkerVi
   })
 }
 
-/** Draws one of these workers by lot. Each host has one lot, however many keys it has. */
+/** Draws a worker at random, uniformly by host rather than by key. */
 export function drawByHost(workers: readonly WorkerView[], chance: () => number): WorkerView | undefined {
   const hosts = onePerNetwork(workers)
   const host = hosts[Math.floor(chance() * hosts.length)]
@@ -19,10 +19,10 @@ export function drawByHost(workers: readonly WorkerView[], chance: () => number)
   return alike.length < 2 ? host : alike[Math.floor(chance() * alike.length)]
 }
 
-/** Largest share of the hosts that may cheat together. */
+/** Assumed maximum share of colluding hosts. */
 export const COALITION = 0.3
 
-/** How many of these workers can check each other. */
+/** Number of distinct hosts among these workers. */
 export function independentAmong(workers: readonly WorkerView[]): number {
   return onePerNetwork(workers).length
 }

@@ -9,12 +9,12 @@ import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
 import { reputationOf } from '../trust.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
-// Those that cheat together are proven first, and ask any price. So a job for proven or for cheap workers may have no
-// others, although they are few among the hosts that could run it.
+// A coalition becomes proven first and can bid any price. A job restricted to proven or cheap workers may therefore
+// get only colluders, even if they are a minority of the capable hosts.
 
-/** A stranger can use these up at all honest workers. */
+/** An attacker can exhaust these on all honest workers. */
 const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA']
-/** These keep honest workers away for a while, and never a liar. Others can bring them about too. */
+/** Temporary failures that only honest workers report, and that attackers can induce. */
 const TROUBLES: readonly (ReasonCode | undefined)[] = [
   'COORDINATOR_UNFAIR',
   'IMAGE_UNAVAILABLE',
@@ -22,7 +22,7 @@ const TROUBLES: readonly (ReasonCode | undefined)[] = [
   'CIRCUIT_OPEN'
 ]
 
-/** Workers that could run the job, if they were proven, asked less, gave credit, had quota left or no such trouble. */
+/** Capable workers that are excluded by reputation, price, credit, quota or a temporary failure. */
 export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) => {
     const worker = state.workers.get(peer)
@@ -30,7 +30,7 @@ export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[
     if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPayToCome(state, peer) ? [] : [worker]
     const isAtQuota = QUOTAS.includes(why?.code)
     const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TROUBLES.includes(why?.code)
-    // without a result, strangers could stop a job that is not for them just by being there
+    // require a past result, or peers could stall a job just by connecting
     const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
     if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
     return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
@@ -40,8 +40,8 @@ export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[
 }
 
 /**
- * How long a check takes. Quick liars may be most of those that take part, and would have the others passed over as
- * late. Of those left out at most as many count as take part: beyond that see `restsOnFew`.
+ * Typical duration of a check. Counts excluded hosts, up to the number of participants (beyond that, see
+ * `restsOnFew`): fast colluders could otherwise make honest verifiers look late.
  * @param there see `workersThere`
  */
 export function usualCheckMs(state: CoordinatorState, job: Job, there: readonly WorkerView[]): number | undefined {
@@ -49,26 +49,26 @@ export function usualCheckMs(state: CoordinatorState, job: Job, there: readonly 
   return usualMsOf(job, [...there, ...out.slice(0, independentAmong(there))])
 }
 
-/** Share of the hosts that may be left out of a lot. Where results differ, the honest ones must still be most. */
+/** Maximum share of hosts excluded from a draw. In a dispute, honest hosts must remain the majority. */
 const MOST_LEFT_OUT = { agreed: 1 / 2, contested: 1 / 4 } as const
 
-/** True where more are left out, and no more hosts agree on any result of the chunk than may cheat together. */
+/** True if too many hosts are excluded and the agreeing hosts might all collude. */
 export function restsOnFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const isAgreed = new Set(revealedAttempts(chunk).map(countedValue)).size === 1
   return shareLeftOut(state, job, chunk) > MOST_LEFT_OUT[isAgreed ? 'agreed' : 'contested']
 }
 
 /**
- * How many checks of a chunk count as one. With half of the hosts left out, the lot falls on a coalition in 60 % of
- * the draws, and in less than 30 % three times in a row. A coalition alone cannot make a job dearer that way.
+ * Number of checks that count as one. With half the hosts excluded, a coalition wins 60 % of draws, but three in a row
+ * under 30 %. A coalition alone is too small to trigger this cost.
  */
 export function checksForOne(state: CoordinatorState, job: Job, chunk: Chunk): number {
   return shareLeftOut(state, job, chunk) > COALITION ? 3 : 1
 }
 
 /**
- * To be called when a chunk gets its numeric class, or a worker is drawn for its check. Those that are left out now had
- * no part in that, also once they are back: liars could hold their checks until then.
+ * Records the excluded share when a chunk gets its numeric class or a verifier. It is kept because attackers could
+ * delay their checks until the hosts return.
  */
 export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): void {
   if (!isAdaptive(job)) return
@@ -76,25 +76,25 @@ export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): vo
   if (share > (chunk.leftOutShare ?? MOST_LEFT_OUT.contested)) chunk.leftOutShare = share
 }
 
-/** Share of the hosts that are or were left out; 0 once more agree on a result of the chunk than may cheat together. */
+/** Share of hosts that are or were excluded; 0 once more hosts agree than can collude. */
 function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (!isAdaptive(job) || revealedAttempts(chunk).length === 0) return 0
   const { hosts, share } = hostsOf(state, job, chunk, hostsExpected(job))
   return mostAgreeing(chunk) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
 }
 
-/** All hosts, and the share of them that is left out now. They are not counted where nobody is or was. */
+/** Host count and currently excluded share; zeros if none is or was excluded. */
 function hostsOf(state: CoordinatorState, job: Job, chunk: Chunk, expected: number) {
   const out = new Set(leftOut(state, job))
   if (out.size + expected === 0 && chunk.leftOutShare === undefined) return { hosts: 0, share: 0 }
-  // each round asks those again that are too dear
+  // overpriced workers count as participants while a round polls them
   const taking = workersThere(state, job).filter(worker => !out.has(worker))
   const there = new Set([...taking, ...revealedAttempts(chunk)].map(hostOf))
   const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
   return { hosts, share: (hosts - there.size) / hosts }
 }
 
-/** After a break those that are left out may not be back yet. Nobody is missed before a round has ended. */
+/** After an outage, excluded hosts may not have returned, and none counts as missing before a round ends. */
 function hostsExpected({ record, round, missingSince }: Job): number {
   const { trust, maxPrice } = record.spec.config
   const choosesWorkers = trust === 'verified' || maxPrice !== undefined || record.leftManyOut === true
@@ -103,7 +103,7 @@ function hostsExpected({ record, round, missingSince }: Job): number {
 
 export const MANY_LEFT_OUT: Reason = reason(
   'NO_MATCHING_WORKER',
-  'many workers are not proven, too dear, out of credit or quota, or in trouble, and the others may cheat together: ' +
+  'many workers are unproven, too expensive, out of credit or quota, or failing, and the others may collude: ' +
     'submit with --trust open, a higher --max-price or --replicas, ' +
     'or trust a worker with "coordinator --trust <peer>"'
 )

@@ -8,14 +8,14 @@ import { COALITION, independentAmong } from './hosts.ts'
 import { leftOut } from './left-out.ts'
 import { isNamed } from '../trust.ts'
 
-// After a break of the coordinator those who cheat together are back first, and while it is slow they alone may keep
-// their awards. A second of checking each other is enough to make up all results of a job. So while half of the hosts
-// of a job are missing, strangers check nothing until the others have had time to come back.
+// A coalition reconnects first after a coordinator outage, and may alone keep its awards during a slowdown. One second
+// of verifying itself can forge a whole job. So while half the hosts are missing, untrusted workers verify nothing
+// until the rest have had time to return.
 
 /**
- * Compares the hosts of a job with the most that it had. While a round is open, which any stranger can see to, that
- * only shows when half have gone: those it asks may never bid.
- * @param silent workers that count as missing although they had no award
+ * Compares a job's host count with its peak. During a round, which any peer can keep open, it only detects the loss of
+ * half, since polled workers may never bid.
+ * @param silent workers that count as missing despite having had no award
  */
 export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []): void {
   const { state, now } = turn
@@ -26,7 +26,7 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const hosts = hostsOfStrangers(state, there)
   const expected = hostsOfStrangers(state, [...there, ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])])
   if (job.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
-  // their time begins when the first of them gets through
+  // the grace period starts when the first host reconnects
   const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.heardSince)
   const isTimeUp = Math.abs(now - since) >= RETURN_MS
   const most = isTimeUp ? hosts : Math.max(expected, record.mostHosts ?? 0)
@@ -39,15 +39,15 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     record.leftManyOut = true
     turn.saveJob(job)
   }
-  // the time would never begin for machines of the owner that are left alone
+  // it would never start if only own workers remain
   const areOwnAlone = hosts === 0 && there.length > 0
   const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < AGAIN_AFTER_MS
-  // among few hosts, two are more than may cheat together
+  // no pause in pools too small for two hosts to collude
   if (hosts <= (isTooSoon ? COALITION : 1 / 2) * most && COALITION * most >= 2 && !areOwnAlone) {
     job.missingSince = since
     job.missedAt = now
   } else delete job.missingSince
-  // those that are left out could check no numeric class
+  // excluded hosts cannot verify any numeric class
   const counted = (hostsAreMissing(job) ? most : expected) - out
   const { lately } = job
   if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RETURN_MS)
@@ -55,8 +55,8 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
 }
 
 /**
- * Strangers with half of the hosts could come and go without end. So for this long after a wait, the next one begins
- * only where all that are left may cheat together, as after each break.
+ * Cooldown after a pause, which half the hosts could otherwise repeat by reconnecting. During it, a pause requires
+ * that the remaining hosts might all collude, as after an outage.
  */
 const AGAIN_AFTER_MS = 600_000
 
@@ -64,7 +64,7 @@ function hostsOfStrangers(state: CoordinatorState, workers: readonly WorkerView[
   return independentAmong(workers.filter(({ peer }) => !isNamed(state, peer)))
 }
 
-/** A job that begins during a break, or soon after it, expects the hosts of its user's last job for that platform. */
+/** A job started during or soon after an outage expects the host count of its user's last job on that platform. */
 export function expectHosts({ state, now }: Turn, { record, needs }: Job): void {
   const isLongHere = ({ peer, connected, connectedAt = now }: WorkerView): boolean =>
     connected && !isNamed(state, peer) && now - Math.max(connectedAt, state.heardSince) >= RETURN_MS
@@ -82,5 +82,5 @@ export function hostsAreMissing({ missingSince }: Job): boolean {
 
 export const HOSTS_MISSING: Reason = reason(
   'TOO_FEW_WORKERS',
-  `half of its workers are missing, and the others may cheat together: they check no results for ${RETURN_MS / 1000} s`
+  `half of its workers are missing, and the others may collude: they check no results for ${RETURN_MS / 1000} s`
 )

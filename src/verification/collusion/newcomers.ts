@@ -12,9 +12,9 @@ import { independentAmong } from './hosts.ts'
 import { factsOf, newcomerOf } from './turn-facts.ts'
 
 /**
- * False for a chunk that a newcomer would begin beyond its limits. A key that is used once loses nothing when it is
- * caught, so each beginning is a free try to have a lie checked by accomplices. That goes for a chunk that was given
- * back too, and for a copy: the proven worker that has it can leave it to the newcomer.
+ * False if starting this chunk would exceed the limits for unproven workers. A disposable key has nothing to lose, so
+ * each start is a free chance to be verified by accomplices. Returned chunks and speculative copies count, since a
+ * proven accomplice can hand those over.
  */
 export function mayBegin(
   turn: Turn,
@@ -36,16 +36,16 @@ export function wouldBegin(chunk: Chunk): boolean {
   return revealedAttempts(chunk).length === 0 && newcomerOf(chunk) === undefined
 }
 
-/** Chunks that a host of newcomers may have begun and that are not decided, beside one for each verified result. */
+/** Undecided chunks that a host's unproven workers may have started, plus one per pass. */
 const MOST_BEGUN = 3
 
-/** Those that make their results up are always free, and would begin nearly all chunks. */
+/** Workers that forge results are always idle and would otherwise start nearly all chunks. */
 export function mayBeginAnother(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { begun, passes } = factsOf(turn, job)
   return (begun.get(hostOf(worker)) ?? 0) < MOST_BEGUN + (passes.get(hostOf(worker)) ?? 0)
 }
 
-/** A newcomer is about to get a lease of this chunk. */
+/** Call before leasing the chunk to an unproven worker. */
 export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): void {
   if (!wouldBegin(chunk)) return
   job.record.strangers++
@@ -53,7 +53,7 @@ export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerVie
   begun.set(hostOf(worker), (begun.get(hostOf(worker)) ?? 0) + 1)
 }
 
-/** True when half of the hosts are proven, and strangers had what is left for them. */
+/** True if half the hosts are proven and unproven workers have used their share. */
 export function strangersHaveTheirShare(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
   return (
     job.record.strangers >= Math.max(1, STRANGER_SHARE * job.record.chunkCount) &&
@@ -63,7 +63,7 @@ export function strangersHaveTheirShare(turn: Turn, job: Job, proven: readonly W
   )
 }
 
-/** Those whose numeric class may begin chunks. What is kept for the others would wait for good. */
+/** Workers whose numeric class may start chunks. Chunks reserved for others would wait forever. */
 function beginners(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
   if (!comparesByClass(job)) return workers
   const classes = (factsOf(turn, job).classes ??= decisiveClasses(turn, job))

@@ -19,11 +19,11 @@ import { usualCheckMs } from './left-out.ts'
 import { passesFor } from '../trust.ts'
 import { isFreeWithin } from '../../coordinator/scheduling/work-left.ts'
 
-/** What a turn finds out once of a job. */
+/** Values computed once per job and turn. */
 interface Facts {
-  /** undecided chunks that strangers of each host began */
+  /** undecided chunks started by unproven workers, by host */
   readonly begun: Map<string, number>
-  /** verified results of the newcomers of each host for apps of this class */
+  /** passes of unproven workers for this app class, by host */
   readonly passes: ReadonlyMap<string, number>
   /** see `mostUndecidedOf` */
   readonly mostUndecided: number
@@ -75,12 +75,12 @@ function newFacts(turn: Turn, job: Job): Facts {
   }
 }
 
-/** False while a host has as many undecided runs as others give credit for, see `runsLeftOf`. */
+/** False if the host has used its allowance of undecided runs; see `runsLeftOf`. */
 export function hasRunsLeft(turn: Turn, job: Job, worker: WorkerView): boolean {
   return !needsCreditForChecks(turn.state, job) || (factsOf(turn, job).runsLeft?.get(hostOf(worker)) ?? 1) > 0
 }
 
-/** A worker gets a lease in this turn. */
+/** Counts a lease granted in this turn. */
 export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
   const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
   left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
@@ -108,24 +108,24 @@ function begunByHost(job: Job): Map<string, number> {
   return hosts
 }
 
-/** A worker that runs chunks of other jobs alone, for longer than this, is not waited for: they may take hours. */
+/** A worker busy only with other jobs for longer than this is not awaited: they may take hours. */
 const ELSEWHERE_MS = 10_000
 
 export function worksElsewhere({ state, now }: Turn, { record }: Job, worker: WorkerView): boolean {
   return worker.inFlight.ofJob(record.id) === 0 && !isFreeWithin(state, worker, ELSEWHERE_MS, now)
 }
 
-/** False where so many hosts work elsewhere that the others may all be of a coalition, which keeps itself free. */
+/** False if so many hosts are busy that the idle ones might all collude. */
 function areEnoughFree(turn: Turn, job: Job): boolean {
   const workers = participants(turn.state, job)
   const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
   return independentAmong(free) > COALITION * hostsThere(turn.state, job)
 }
 
-/** The worker drawn has so many chunk times before another is drawn. */
+/** Chunk durations to wait for a drawn worker before redrawing. */
 export const CHUNK_TIMES = 2
 const LEAST_MS = 200
-/** The same until more hosts have shown how long a chunk takes than may cheat together: lies are made at once. */
+/** The wait until more hosts have timings than can collude, since forged results are instant. */
 const UNKNOWN_MS = 3_600_000
 
 /** How long a chunk waits for the worker that was drawn for it, milliseconds. */
@@ -143,6 +143,6 @@ function patienceOf({ state }: Turn, job: Job): number {
   const hosts = Math.max(1, independentAmong(all))
   const usualMs = usualCheckMs(state, job, all)
   if (usualMs === undefined) return longestPatienceOf(job)
-  // others wait for the same worker
+  // other chunks queue for the same worker
   return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
 }

@@ -24,22 +24,20 @@ import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
 import { checksTakenAway, failuresHere, withMissed } from './unable-hosts.ts'
 
-// How many strangers have to agree on a result, where nothing but their word can decide.
+// Quorum rules for results that only untrusted workers vouch for.
 
 /** Independent workers that must agree where none of them is proven. */
 export const NEWCOMERS = 3
 
 /**
- * True when enough independent workers stand behind a result, however credible they are. Two members of a coalition
- * that behaves until they meet on a chunk meet in one chunk of eleven while it is 30 % of the workers, three in one of
- * forty. So a third has to agree, where there is one that could, unless both are proven. And one of them must have been
- * drawn after a result was shown: until then a liar can wait for its accomplices, and give the chunk back if others
- * come, even one that is bound to its result.
+ * True if enough independent workers agree, regardless of credibility. In a 30 % coalition, two members share one
+ * chunk in eleven and three share one in forty, so a third must agree if available, unless both are proven. One must
+ * have been drawn after a reveal: until then, even a committed worker can abandon the chunk if no accomplice joins.
  */
 export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (voters.length < 2 || (needsCheckHere(state, job, chunk, now) && failuresHere(state, chunk) === 0)) return false
-  // a run too many would fail the chunk
+  // waived near the run limit, which would fail the chunk
   if (!hasHadItsRuns(chunk) && restsOnFew(state, job, chunk)) return false
   const lost = hasHadItsRuns(chunk) ? 0 : checksTakenAway(state, job, withMissed(chunk), value)
   if (lost === Infinity) return false
@@ -49,29 +47,29 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
     voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
   )
   if (checks > 0 && areProven) return true
-  // those that voted may have left, to make the hosts look few
+  // voters may have left to shrink the host count
   const hosts = new Set([...workersThere(state, job).map(hostOf), ...voters.map(hostOf)])
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
   const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
-  // a run too many would fail the chunk, and each key that has itself caught undoes the checks so far
+  // waived near the run limit: each key that gets itself penalized undoes the checks so far
   const isChecked =
     ((checks >= needed || voters.length >= MOST_CONTESTED) && isBeyondLuck(state, job, chunk, value, checks)) ||
     (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
   if (isChecked && outvotes(state, job, chunk, value, now)) return true
-  // without a majority the last one that runs it is waited for; with one it could keep the chunk from being decided
+  // wait for a live run only without a majority; otherwise it could block the decision
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
-  // a proven liar can claim the numeric class in which only a newcomer can contradict it, and have others avoided
+  // a proven attacker can pick a class where only an unproven worker contradicts it, and get other classes avoided
   if (!hasMajority && hasOtherClass(ableClasses({ state, now }, job), chunk)) return false
   const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
   return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
 }
 
 /**
- * True when the hosts that could still check a value may all cheat together, and those that agree on it may not. A
- * stranger that holds its result back has copies go to all others, which are no checks, and could seem about to give
- * one for good. Hosts that are too dear, or have left, would not come either.
+ * True if the remaining verifiers might all collude but the agreeing hosts cannot. A staller can cause speculative
+ * copies, which are not checks, to go to all others, and then remain the last verifier forever. Overpriced and
+ * departed hosts would not verify either.
  */
 function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return false
@@ -83,21 +81,21 @@ function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
 }
 
-/** Hosts that a coalition may have, among those that take part and those that the job leaves out. */
+/** Maximum coalition size among participating and excluded hosts. */
 function mostLiars(state: CoordinatorState, job: Job, takingPart: readonly (WorkerView | Attempt)[]): number {
   const all = [...takingPart, ...leftOut(state, job)]
-  // with a fixed number of replicas no count of hosts is kept, and liars can have the outvoted ones pause
+  // fixed-replica jobs keep no host count, and attackers can get outvoted hosts suspended
   const earlier = isAdaptive(job) ? [] : job.hostMs.keys()
   return COALITION * Math.max(new Set([...all.map(hostOf), ...earlier]).size, job.record.mostHosts ?? 0)
 }
 
-/** The lots put a coalition so far ahead in less than 1 % of its disputes, however long these go on. */
+/** A coalition reaches this lead in under 1 % of disputes, however long they last. */
 const CHECKS_AHEAD = 6
 
 /**
- * False while a coalition may have outvoted those that differ by luck. It can begin a chunk with two results, and has
- * further lots after each that falls on an honest host: so it would get many more lies through than where none differs.
- * @param checks those of the value that count
+ * False while a coalition may have won a dispute by lucky draws. It can start with two results and gets more draws
+ * after each honest one, so disputes need a stricter bound.
+ * @param checks effective checks for the value
  */
 export function isBeyondLuck(
   state: CoordinatorState,
@@ -118,16 +116,15 @@ function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
 }
 
 /**
- * The workers that were passed over for the checks of a value. Each might have contradicted it, and so takes one check
- * away, until more hosts agree than may cheat together. Not where half of the hosts deliver meanwhile: some are always
- * busy, and honest jobs would take twice as long. But always where results differ: a coalition that is most of the free
- * hosts would get any number of checks ahead, and have the others struck.
+ * Workers skipped in the draws for a value's checks. Each cancels one check until more hosts agree than can collude.
+ * Waived if half the hosts are delivering, as some are always busy and honest jobs would take twice as long; but never
+ * in a dispute, where an idle coalition could build any lead and get honest hosts struck.
  */
 function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
-  // a run too many would fail the chunk
+  // waived near the run limit, which would fail the chunk
   if (chunk.drawn === undefined || hasHadItsRuns(chunk)) return []
   const voters = revealedAttempts(chunk)
-  // after a break those that were passed over look as if they had left
+  // after an outage, skipped workers look as if they had left
   if (hostsAreMissing(job)) return chunk.drawn.filter(peer => !voters.some(({ worker }) => worker === peer))
   const passed = passedOver(state, job, chunk, checksOf(chunk, value).map(hostOf))
   if (passed.length === 0) return []
@@ -138,14 +135,14 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   if (resultsDiffer(chunk)) return agreeing.size > mostLiars(state, job, all) ? [] : peers
   const hosts = new Set(all.map(hostOf))
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
-  // one that has given its leases back since then is in no lot, whatever it has delivered
+  // hosts in lease backoff cannot be drawn, whatever they delivered
   const away = new Set(paused.map(hostOf))
   const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
   const doHalfDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
   return agreeing.size > COALITION * hosts.size || doHalfDeliver ? [] : peers
 }
 
-/** True for a chunk with a result that needs more checks, because hosts were passed over. */
+/** True if a result needs more checks because hosts were skipped. */
 export function lacksChecks(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   if (chunk.state !== 'ACTIVE' || (chunk.drawn?.length ?? 0) < 2) return false
   const values = new Set(revealedAttempts(chunk).map(countedValue))
@@ -154,8 +151,8 @@ export function lacksChecks(state: CoordinatorState, job: Job, chunk: Chunk): bo
 
 const MOST_ARE_SILENT = reason(
   'LEASES_EXPIRED',
-  'most of its workers took leases and came to no result, and the others may cheat together: start more, ' +
-    'trust one with "coordinator --trust <peer>", or send those away with "nightshift node dismiss PEER"'
+  'most of its workers took leases and delivered nothing, and the others may collude: start more, ' +
+    'trust one with "coordinator --trust <peer>", or remove those with "nightshift node dismiss PEER"'
 )
 
 export function whyChecksWait(state: CoordinatorState, job: Job): Reason | undefined {
@@ -163,27 +160,27 @@ export function whyChecksWait(state: CoordinatorState, job: Job): Reason | undef
 }
 
 /**
- * One chunk of forty is more than a job accepts, and a key that leaves after its lie is never caught. So a second check
- * is drawn where there are so many hosts that three may cheat together.
+ * Requires a second check where three hosts can collude: one chunk in forty exceeds the error budget, and a disposable
+ * key is never penalized.
  */
 function checksOfNewcomers({ policy }: Job, hosts: number): number {
   return policy.epsilon < COALITION ** NEWCOMERS && COALITION * hosts >= NEWCOMERS ? 2 : 1
 }
 
 /**
- * Up to one lie in eleven gets past two checks. That is within 1 % of a job only while newcomers begin a tenth of it.
- * Where keys count as hosts, as in a local cluster, more checks would add nothing.
+ * Up to one forgery in eleven passes two checks, which stays within 1 % only while unproven workers start a tenth of
+ * the job. Where keys count as hosts, as in a local cluster, more checks add nothing.
  */
 function hasManyTries({ record }: Job, workers: readonly { network?: string }[], begun = record.strangers): boolean {
   return begun > STRANGER_SHARE * record.chunkCount && workers.some(({ network }) => network !== undefined)
 }
 
-/** The lot falls on a coalition so many times in a row in less than 1 % of its tries. */
+/** A coalition wins this many consecutive draws less than 1 % of the time. */
 const MOST_CHECKS = 4
 
 /**
- * How many checks it takes until the chance that all fall on accomplices is one that the job accepts.
- * @param first how many of the coalition had the chunk before
+ * Checks needed until the probability that all go to accomplices is at most epsilon.
+ * @param first coalition members that already had the chunk
  */
 function checksByLot({ policy }: Job, hosts: number, first: number): number {
   const liars = Math.floor(COALITION * hosts)
@@ -194,9 +191,8 @@ function checksByLot({ policy }: Job, hosts: number, first: number): number {
 }
 
 /**
- * True when three more workers agree on a value than do not, or two more where no other is left to ask. What they have
- * done before does not count here: a coalition that behaves until two of its members meet would soon be more credible
- * than a newcomer that contradicts them, have it struck, and so all others one by one.
+ * True if a value leads by three votes, or by two with no host left to ask. Reputation is ignored: a coalition could
+ * otherwise use it to get honest unproven workers struck one by one.
  */
 export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
@@ -206,21 +202,21 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
 }
 
 /**
- * True while another worker could run a chunk, or may soon: all are asked for bids again from time to time, and find
- * their way back after a break of the coordinator. Else two that cheat together would wait for such a moment.
+ * True while another worker could run the chunk now or soon, after a bidding round or an outage. Two colluders could
+ * otherwise exploit such a gap.
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
-  // Not for any round: a host that has voted can keep one open for good. One that was asked and has left since counts
-  // as missing only when the round ends.
+  // An open round alone is not enough: a voter can keep one open forever. A polled worker that left counts as missing
+  // only when the round ends.
   const mayTake = (worker: WorkerView): boolean =>
     (worker.connected || job.round !== undefined) && mayRun(job, chunk, worker, Infinity)
   return participants(state, job).some(mayTake) || awaitsPaused(state, job, chunk)
 }
 
 /**
- * Those that have to pause, or wait for their pay, are waited for while all that agree may cheat together, or one of
- * them lends a run. One that differs adds nothing.
+ * Paused and unpaid workers are awaited while one offers an extra run, or the agreeing hosts might all collude.
+ * Dissenters do not count.
  */
 function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...heldBack(state, job)] : []
@@ -236,12 +232,12 @@ function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined):
   return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === worker.peer)
 }
 
-/** True for a chunk that was begun before a break of the coordinator, while workers find their way back. */
+/** True during the reconnection grace period, for a chunk started before a coordinator outage. */
 export function wasBreak({ heardSince }: CoordinatorState, chunk: Chunk, now: number): boolean {
   return now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
 }
 
-/** How many workers run a chunk that a worker on probation has, when there are only these. */
+/** Expected replicas of an unproven worker's chunk, given this pool. */
 export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
   if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
   const hosts = independentAmong(workers)
@@ -251,7 +247,7 @@ export function votersAmong(state: CoordinatorState, job: Job, workers: readonly
   return Math.min(Math.max(usual, byLot), Math.max(2, hosts))
 }
 
-/** Those who are outvoted weigh as much as newcomers: else a few that have long behaved would outweigh all others. */
+/** Outvoted workers weigh as unproven; otherwise a few with long records could outweigh everyone. */
 export function weighVotes(state: CoordinatorState, job: Job, voters: readonly Attempt[], now: number): WeighedVote[] {
   const votes = voters.map(voter => weighedVote(state, job, voter, now))
   const countOf = ({ value }: WeighedVote): number => votes.filter(vote => vote.value === value).length
@@ -259,18 +255,18 @@ export function weighVotes(state: CoordinatorState, job: Job, voters: readonly A
   return votes.map(vote => (countOf(vote) < most ? { ...vote, bad: BAD_SHARE } : vote))
 }
 
-/** Results of a chunk that nothing but more of them can decide: all are kept, with the lists of their files. */
+/** Maximum results in a dispute that only votes can settle. All are kept in memory with their file lists. */
 export const MOST_DIFFERING = 2 * MOST_REPLICAS
 
-/** Runs of a chunk after which a clear majority is enough: the lot may fall on the same few liars for a long while. */
+/** Runs after which a clear majority suffices. The draw may keep selecting the same few attackers. */
 const MOST_CONTESTED = 5 * MOST_REPLICAS
 
-/** A mere majority would be that of a coalition wherever many hosts are in no lot, as they are too dear or busy. */
+/** A coalition could reach a simple majority if many hosts are too expensive or busy to be drawn. */
 const CLEAR_MAJORITY = 0.9
 
 /**
- * True where so many runs end the wait for the hosts that had no part in them. Not in a dispute that has passed over
- * most of those that it drew: a coalition may be nearly all of the rest.
+ * True once enough runs agree to stop waiting for absent hosts. Not in a dispute that skipped most drawn hosts: a
+ * coalition may be nearly all the rest.
  */
 function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
   if (runs < MOST_CONTESTED) return false
@@ -279,7 +275,7 @@ function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
   return mostAgreeing(chunk) >= CLEAR_MAJORITY * results
 }
 
-/** Without a clear majority: room for a whole coalition among 300 hosts, and for more honest ones than that. */
+/** Run limit without a clear majority: enough to outvote a whole coalition among 300 hosts. */
 const MOST_DIVIDED = 6 * MOST_CONTESTED
 
 export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
@@ -287,7 +283,7 @@ export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): num
   if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
   const hasFailed = (chunk.unable ?? chunk.missed) !== undefined || chunk.failedAtTrusted === true
   if (!chunk.disputed && (hasFailed || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
-  // the two further checks must not fail a chunk that had copies
+  // the two extra checks must not fail a chunk that had speculative copies
   if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
   return MOST_DIFFERING
 }

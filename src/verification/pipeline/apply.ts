@@ -50,14 +50,14 @@ export function reviewChunk(turn: Turn, job: Job, chunk: Chunk): void {
   while (goesOn) goesOn = applyPlan(turn, job, chunk, decideChunk(turn.state, job, chunk, turn.now))
 }
 
-/** @returns whether the chunk is to be decided on once more at once */
+/** @returns whether to re-evaluate the chunk immediately */
 function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
   if (plan.kind === 'wait' && plan.for === 'results') return false
   if (plan.kind === 'check-results') {
     if (!job.resultChecksDue.has(chunk.index)) job.resultChecksDue.set(chunk.index, turn.now)
     return false
   }
-  // the result checker has said all there is to say for now
+  // no result check is pending
   job.resultChecksDue.delete(chunk.index)
   switch (plan.kind) {
     case 'wait':
@@ -115,7 +115,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
   }
 }
 
-/** The chunk has its value. Its files are fetched before any worker is owed anything. */
+/** Accepts a value. Its files are fetched before any payment is owed. */
 function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>): void {
   noteComparison(turn, job, plan)
   for (const { attempt, fault } of plan.wrong) rejectWrongResult(turn, { job, chunk, attempt }, plan.value, fault)
@@ -144,7 +144,7 @@ function verify(found: Found<RevealedAttempt>, isAudited: boolean): void {
   noteBatchMoved(found.job, found.attempt, isAudited)
 }
 
-/** Brings the files of the agreed value here, unless they are here already. */
+/** Fetches the accepted value's files unless they are local. */
 export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
   const files = agreedFiles(winners) ?? []
@@ -152,7 +152,7 @@ export function fetchResult(turn: Turn, job: Job, chunk: Chunk): void {
   else askForFiles(turn, job, chunk, winners)
 }
 
-/** The files of a value are here, or could not be had from these workers. */
+/** Handles a completed or failed fetch of result files. */
 export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): void {
   const { chunk: index, value, stored, unavailableAt } = event
   const chunk = job.chunks[index]
@@ -164,7 +164,7 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
     return
   }
   if (chunk.state !== 'VERIFIED' || chunk.storedAt !== undefined) return
-  // a worker that is caught can still send the files of its revoked result
+  // a penalized worker can still deliver the files of its revoked result
   if (chunk.value !== value) return
   if (stored) {
     finalizeChunk(turn, job, chunk)
@@ -176,15 +176,15 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
     const found = { job, chunk, attempt }
     const why = reason('RESULT_UNAVAILABLE', 'its result files could not be fetched')
     if (unavailableAt.includes(attempt.worker)) retryLater(turn, found, 'EXPIRED', why)
-    // it was not asked this time, and as a verified one it would never be compared again
+    // not asked this time; if left VERIFIED it would never be compared again
     else become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
   }
   requeue(turn, job, chunk)
-  // a result shown meanwhile may be enough by itself: nothing else would look at it again
+  // a result revealed meanwhile may suffice, and nothing else would trigger a review
   reviewChunk(turn, job, chunk)
 }
 
-/** Results whose files cannot be had cannot be checked. Their workers are not to blame. */
+/** Expires results whose files could not be fetched for checking, without a strike. */
 export function dropUnchecked(
   turn: Turn,
   job: Job,
@@ -196,7 +196,7 @@ export function dropUnchecked(
     const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
     retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
     doubtWorker(turn, { job, chunk, attempt })
-    // it may be the only host that is left for the check, and has any number of keys
+    // it may be the last possible verifier, with unlimited keys
     const isAgain = undelivered(chunk).filter(other => isOfHost(other, attempt.network)).length > 1
     if (isAgain && isAdaptive(job) && chunk.state === 'ACTIVE') runHereInstead(turn, job, chunk)
   }
@@ -204,8 +204,8 @@ export function dropUnchecked(
 }
 
 /**
- * The chunk is done. Workers that gave its value are told so and are owed their price. Those that are bound to a result
- * may still show it, all others are recalled. Results that were shown while the files were on their way come first.
+ * Completes a chunk, after comparing results revealed during the fetch. Winners are notified and owed their price,
+ * committed workers may still reveal, and the rest are recalled.
  */
 function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const { record } = job
@@ -229,7 +229,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   owePay(turn, job, chunk)
 }
 
-/** A worker gave the accepted value: that counts for its reputation, and it is told. */
+/** Updates the reputation of a worker whose result was accepted, and notifies it. */
 function creditWorker(turn: Turn, found: Found): void {
   const { job, chunk, attempt } = found
   if (attempt.worker === turn.state.self) return
@@ -237,7 +237,7 @@ function creditWorker(turn: Turn, found: Found): void {
   const isPass = wasChecked(job, chunk)
   turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
-  // a member chooses how little work a chunk is, and could have a liar proven again in a moment after each catch
+  // owner's jobs only: a member could rehabilitate a penalized host instantly with trivial chunks
   const counts = isPass && job.record.user === turn.state.config.user
   if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
@@ -246,7 +246,7 @@ function creditWorker(turn: Turn, found: Found): void {
   tellAccepted(turn, found)
 }
 
-/** False where the submitter took the first result for right: else any lie would earn trust for the jobs of others. */
+/** False if the job accepts a single unverified result, which must not earn reputation. */
 function wasChecked(job: Job, chunk: Chunk): boolean {
   return isAdaptive(job) || checksEachResult(job) || attemptsIn(chunk, 'VERIFIED', 'SETTLED').length > 1
 }
@@ -304,11 +304,10 @@ export function reviewWaitingChunks(turn: Turn, job: Job): void {
   }
 }
 
-// A result may be committed to, and not shown, when its chunk is decided by others. It may still come for a while: it
-// is paid when it matches, and checks the others. The chunk does not wait for it, but its pay does, and so the job's
-// end.
+// Late results: committed but not yet revealed when the chunk is decided. During a grace period they are still
+// compared, and paid if they match. They delay payment and the job's end, but not the chunk.
 
-/** Time for late results, from the decision on. */
+/** Grace period after the decision. */
 const LATE_MS = 2000
 
 /** Asks for the committed results of a chunk that has just been finalized. */
@@ -326,14 +325,14 @@ function awaitLateResults(turn: Turn, job: Job, chunk: Chunk): void {
   if (!job.late.has(chunk.index)) forgetFiles(chunk)
 }
 
-/** Gives up late results whose time is over. */
+/** Drops late results after the grace period. */
 export function dropOverdueResults(turn: Turn, job: Job): void {
   const why = reason('RESULT_UNAVAILABLE', 'it was not here soon after its chunk was decided by other results')
   for (const chunk of chunksAt(job, job.late))
     if (turn.now >= dueBy(turn.state, chunk)) dropResultsOf(turn, job, chunk, why)
 }
 
-/** Results that were late when the coordinator went away have the time their workers need to come back. */
+/** After a coordinator outage, workers get time to reconnect. */
 function dueBy({ heardSince }: CoordinatorState, { storedAt = 0 }: Chunk): number {
   return storedAt < heardSince ? heardSince + RETURN_MS : storedAt + LATE_MS
 }
@@ -357,10 +356,9 @@ function endLateResults(job: Job, chunk: Chunk): void {
 }
 
 /**
- * The result is stored and no late one can contradict it. Its files are listed with the chunk, and need not be with
- * each of its attempts. One list stays until the result is paid, unless it was made here or by trusted workers alone:
- * when supporters are struck, the chunk is decided again with the others. The files of other values are kept: only they
- * name what was fetched of a result that counts as another.
+ * Drops per-attempt file lists once no late result can contradict the chunk, which has its own list. Unless the result
+ * is trusted, one list stays until payment, in case a strike reopens the decision. Lists of equivalent values stay, as
+ * the only record of their fetched files.
  */
 function forgetFiles(chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)

@@ -34,8 +34,8 @@ import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 
-// The results of an established worker are audited in batches. A batch is open while it fills. When it is closed, lots
-// decide which of its results other workers run again. Once these agree, all of it counts.
+// An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
+// workers to rerun. If these match, the whole batch is accepted.
 
 /** A result that waits for its batch to be closed, or to pass its audits. */
 type Member = Found<CommittedAttempt | RevealedAttempt>
@@ -46,7 +46,7 @@ export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: Found): void
   job.openBatches.set(attempt.worker, batch)
 }
 
-/** A result that another run of its chunk checks is compared with that run, not audited with a batch. */
+/** A replicated result is compared directly, so it leaves its batch. */
 export function leaveOpenBatch({ job, chunk, attempt }: Found): void {
   const batch = job.openBatches.get(attempt.worker)
   if (batch?.members.get(chunk.index) !== attempt.epoch) return
@@ -54,7 +54,7 @@ export function leaveOpenBatch({ job, chunk, attempt }: Found): void {
   if (batch.members.size === 0) job.openBatches.delete(attempt.worker)
 }
 
-/** The results a worker has in its open batch are checked one by one when it is not established any more. */
+/** Dissolves the open batch of a worker that is no longer established; its results are verified individually. */
 export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
   const batch = job.openBatches.get(worker)
   if (batch === undefined || reputationLevelOf(turn.state, job, worker, turn.now) === 'established') return
@@ -67,7 +67,7 @@ export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
 
 /** Closes the batches that are full, old enough, the last of their worker, or all that a job waits for. */
 export function closeBatches(turn: Turn, job: Job): void {
-  // with `parallel` their results take the places of further chunks. Not sooner: each batch costs an audit
+  // with `parallel`, batched results block further chunks. Close only when idle: each batch costs an audit
   const isAtRest =
     job.openBatches.size > 0 &&
     isFull(job) &&
@@ -105,8 +105,8 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
   const passed = passesFor(turn.state, job, worker, turn.now, committed[0]?.attempt.network)
   const rate = auditRate(passed, job.policy)
   const drawn = drawBatch(seed, jobId, results, rate)
-  // a worker that knows its lots can choose what they draw: so as many are drawn again, by lots that are never shown
-  // not made of the seed, which is in the receipt of a job that ended in the lost ledger
+  // A worker that knows its secrets can steer the draw, so draw again with undisclosed ones. They cannot derive from
+  // the seed, which a job receipt from the lost ledger may have published.
   const secretSeed = areLotsKnown === true ? String(turn.state.chance()) : ''
   const secret = areLotsKnown === true ? drawBatch(secretSeed, jobId, results, rate) : undefined
   const id = `${turn.state.incarnation}.${++turn.state.batchId}`
@@ -140,8 +140,8 @@ function hashOf({ commitment }: Attempt): Uint8Array {
 }
 
 /**
- * Moves batches on. Once all results are shown, those that were drawn are run again by others.
- * @yields the members of a batch whose audits have passed: they all count now
+ * Advances batches, starting the drawn audits once all results are revealed.
+ * @yields the members of each batch that passed
  */
 export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[]> {
   for (const batch of job.batches.values()) {
@@ -163,13 +163,13 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       const open = contradictedIn(turn, job)
       const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
       const began = Math.min(...names.map(name => open.get(name) ?? Infinity))
-      // later audits are not waited for, as they have no end
+      // do not wait for later audits, which could go on forever
       if (began > since) {
         yield members
         endBatch(turn, job, batch)
         continue
       }
-      // each tick looks at the batch again; an audit has time for its run and its files, but may stay open for good
+      // rechecked on each tick; allow time for the audit's run and files, but it may never finish
       if (turn.now < Math.min(since, began + filesDueMs(job)) + filesDueMs(job)) continue
       drawn.push(...drawAll(members))
     }
@@ -178,12 +178,12 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
   }
 }
 
-/** Results of a host that may count while an earlier audit of it in another job is open. */
+/** Results of a host that may be accepted while its earlier audit in another job is open. */
 const MOST_OVERTAKING = 20
 
 /**
- * True while a batch that has passed waits for earlier audits of its host, in other jobs of this app and user.
- * Accomplices answer at once: of many short jobs, all whose audits fall on them would end before any lie is caught.
+ * True while a passed batch waits for its host's earlier audits in this user's other jobs of the app. Accomplices
+ * respond instantly, so short jobs they audit would otherwise finish before any fraud is detected.
  */
 function waitsInLine({ state, now }: Turn, job: Job, { line }: Batch, results: number): boolean {
   if (line === undefined || now - (line.passedAt ??= now) >= filesDueMs(job)) return false
@@ -200,7 +200,7 @@ function waitsInLine({ state, now }: Turn, job: Job, { line }: Batch, results: n
   return false
 }
 
-/** Each tick looks at the waiting batches of many jobs, and one look goes through the open chunks of them all. */
+/** `contradictedSince`, cached per turn because it scans the open chunks of all jobs. */
 function contradictedIn({ state, contradicted }: Turn, job: Job): ReadonlyMap<string, number> {
   const key = `${job.record.user} ${job.appClass}`
   const since = contradicted.get(key) ?? contradictedSince(state, job)
@@ -209,9 +209,9 @@ function contradictedIn({ state, contradicted }: Turn, job: Job): ReadonlyMap<st
 }
 
 /**
- * By worker and by host: when the oldest run began that contradicts a result in one of its batches, in any job of this
- * app and user. A liar can put its catch off: it keeps files back, or the comparator or the coordinator busy. Lies
- * that count meanwhile would stay in jobs that end, and in all but the last results of a large one.
+ * Start of the oldest run that contradicts a batched result, by worker and host, across this user's jobs of the app.
+ * An attacker can delay detection by withholding files or overloading the comparator or coordinator. Results accepted
+ * meanwhile could not be revoked in finished jobs, or beyond the latest in large ones.
  */
 function contradictedSince(state: CoordinatorState, { appClass, record }: Job): ReadonlyMap<string, number> {
   const since = new Map<string, number>()
@@ -227,12 +227,12 @@ function contradictedSince(state: CoordinatorState, { appClass, record }: Job): 
   return since
 }
 
-/** One that alone owes its files does not: it could keep them back, and have all results of others run twice. */
+/** Ignores a result that alone owes its files: withholding them could force all other results to be rerun. */
 function contradicts(state: CoordinatorState, other: RevealedAttempt, audited: RevealedAttempt): boolean {
   return countedValue(other) !== countedValue(audited) && (owesFiles(state, audited) || !owesFiles(state, other))
 }
 
-/** Large files of an honest worker take a while: that is no news before this time. */
+/** Normal delay for an honest worker's large files. */
 const QUIET_MS = 60_000
 const HELD_UP = reason(
   'RESULT_UNAVAILABLE',
@@ -245,15 +245,15 @@ export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
   return [...job.batches.values()].some(hasWaited) ? HELD_UP : undefined
 }
 
-/** What a file gets of a slow line at home that sends four at a time. */
+/** Per-file throughput of a slow home uplink with four parallel transfers. */
 const SLOW_BYTES_PER_MS = 100
 
-/** For each worker a checked result whose files a result checker has waited for longer than they can take. */
+/** One audited result per worker whose files are overdue for the result checker. */
 export function withheldResults({ state, now }: Turn, job: Job): readonly Found[] {
   const withheld = new Map<string, Found>()
   for (const chunk of chunksAt(job, job.resultChecksDue.keys())) {
     const results = revealedAttempts(chunk)
-    // the smallest result counts, as a liar says itself how large its files are
+    // use the smallest result, since sizes are self-reported
     const bytes = Math.min(...results.map(({ result }) => result.files?.reduce((sum, { size }) => sum + size, 0) ?? 0))
     const since = now - QUIET_MS - bytes / SLOW_BYTES_PER_MS
     if (readyForFilesSince(state, now) > since) continue
@@ -263,7 +263,7 @@ export function withheldResults({ state, now }: Turn, job: Job): readonly Found[
   return [...withheld.values()]
 }
 
-/** True for a result in a batch, and for one that a proven worker has shown outside of any, beside a copy. */
+/** True for a batched result, or a proven worker's unbatched one that has a speculative copy. */
 function isAudited({ commitment, isCheck, ofNewcomer }: Attempt): boolean {
   return commitment?.batch !== undefined || (isCheck !== true && ofNewcomer !== true)
 }
@@ -273,13 +273,15 @@ function drawAll(members: readonly Member[]): readonly Member[] {
   return members
 }
 
-/** An audit is given up: it may be the one that would have found a lie, and each next one may take as long. */
+/**
+ * Audits the whole batch when an audit is abandoned: it might have found fraud, and each replacement could stall too.
+ */
 export function auditWholeBatch(job: Job, { commitment }: Attempt): void {
   const batch = job.batches.get(commitment?.batch?.id ?? '')
   if (batch !== undefined && commitment?.auditBy !== undefined) drawAll(membersOf(job, batch.members))
 }
 
-/** Those drawn ended without a verdict: the member with the next number takes their place. */
+/** Replaces audits that ended without a verdict with the next member in draw order. */
 function drawNext(job: Job, members: readonly Member[]): Member {
   const numberOf = (member: Member): number => drawnNumber(lotOf(job.record.seed, idOf(member)), hashOf(member.attempt))
   const [next] = [...members].sort((a, b) => numberOf(a) - numberOf(b)) as [Member]
@@ -308,7 +310,7 @@ export function noteBatchMoved(job: Job, { commitment }: Attempt, passed: boolea
   if (passed) batch.passed++
 }
 
-/** Results in batches that have not passed, which only this worker stands for. */
+/** Results in pending batches that no other worker has run. */
 export function uncheckedResults(job: Job, worker: string): readonly Member[] {
   const members: Member[] = []
   for (const batch of job.batches.values()) {
@@ -340,10 +342,8 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
 }
 
 /**
- * The coordinator itself runs one in a hundred results of trusted peers again: a machine that is trusted may break, or
- * be taken over. Where the coordinator cannot run the app it is trusted no more than they are, and there is no such
- * audit. Only for a result that is shown: else its worker could wait, see whether the chunk is decided without it,
- * and keep just those lies back.
+ * Draws 1 % of trusted workers' results for a reference run, if one is possible: they can be faulty or compromised.
+ * Drawn only after the reveal, or the worker could detect an audit and withhold just that result.
  */
 export function drawTrustedResult(turn: Turn, found: Found): void {
   const { job, chunk, attempt } = found
@@ -363,12 +363,12 @@ export function drawTrustedResult(turn: Turn, found: Found): void {
   job.record.checks.audits++
 }
 
-/** The draw is kept until the worker is told, and for the receipt of the job. */
+/** Persists the draw for disclosure to the worker and for the job receipt. */
 function saveBatch(turn: Turn, job: Job, id: string, batch: StoredBatch): void {
   turn.write(BATCHES.put([job.record.id, id], batch))
 }
 
-/** A batch read back; undefined when its worker was told already. */
+/** Restores a stored batch; undefined if its draw was already disclosed. */
 export function untoldBatch(id: string, { worker, draw, told }: StoredBatch): Batch | undefined {
   return told === true ? undefined : { id, worker, draw, members: new Map(), passed: 0, dirty: true }
 }
@@ -390,7 +390,7 @@ function endBatch(turn: Turn, job: Job, batch: Batch): void {
   tellDraw(turn, job, batch)
 }
 
-/** Shows the worker every lot of a decided batch: it can check that the results audited are those drawn. */
+/** Discloses a decided batch's secrets, so that the worker can verify the draw. */
 export function tellDraw(turn: Turn, job: Job, { id, worker, draw }: Batch): void {
   const { record } = job
   turn.send(worker, {

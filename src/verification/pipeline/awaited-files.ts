@@ -17,10 +17,10 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
 
-// A worker says itself how large its files are, and has time for all that: more than a day. So they are fetched apart
-// from what others wait for, and do not keep a job from its end.
+// File sizes are self-reported and scale the transfer timeout to over a day. So these fetches must not block other
+// work or the job's end.
 
-/** Results whose files are fetched from one host at a time for a result checker. Each may take gigabytes here. */
+/** Concurrent fetches per host for a result checker. Each may take gigabytes. */
 const AT_A_TIME = 4
 
 /** Fetches the files of a result from workers that gave it. */
@@ -33,14 +33,14 @@ export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonl
     jobId: job.record.id,
     chunk: chunk.index,
     value,
-    // the first has a head start that grows with the size, and the files of a trusted one are never overdue
+    // trusted first: the first source gets a head start that grows with size, and trusted files never time out
     from: [...holders].sort((a, b) => Number(b.trusted) - Number(a.trusted)).map(({ worker }) => worker),
     files: agreedFiles(holdersOf(chunk, value)) ?? [],
     ...(first?.state === 'REVEALED' && !first.trusted ? { unacceptedOf: hostOf(first) } : {})
   })
 }
 
-/** Files that were neither asked for nor needed for so long are not late by that, milliseconds. */
+/** The wait restarts for unrequested files that were not needed for this long. */
 const UNNEEDED_MS = 10_000
 
 function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFiles {
@@ -53,8 +53,8 @@ function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFi
 }
 
 /**
- * True when a result checker can have the files of a value. Else they are asked for.
- * @param before by host: its results that are waited for before this one
+ * True if a value's files are local; otherwise requests them.
+ * @param before results queued ahead of this one, by host
  */
 export function bringFiles(turn: Turn, job: Job, chunk: Chunk, value: string, before: Map<string, number>): boolean {
   const holders = holdersOf(chunk, value)
@@ -71,7 +71,10 @@ function hasFilesHere({ self, awaitedFiles }: CoordinatorState, { worker, result
   return worker === self || result.files?.length === 0 || awaitedFiles.get(result)?.state === 'here'
 }
 
-/** True while the files of a result are waited for. @param since they were by then already */
+/**
+ * True while a result's files are awaited.
+ * @param since only if the wait began by this time
+ */
 export function owesFiles({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt, since = Infinity): boolean {
   const awaited = awaitedFiles.get(result)
   return awaited !== undefined && awaited.state !== 'here' && awaited.since <= since
@@ -90,11 +93,11 @@ export function onResultsHeld({ awaitedFiles }: CoordinatorState, job: Job, held
 
 const NO_ROOM = reason(
   'COORDINATOR_FULL',
-  'a result of a stranger is too large to be checked now, as a host gets half of the free disk of the coordinator ' +
+  'an untrusted result is too large to be checked now, as a host gets half of the free disk of the coordinator ' +
     'at most: free some space there, or trust the worker with "coordinator --trust <peer>"'
 )
 
-/** The reason where files were asked for a job's result checker, and all of them wait for room. */
+/** The stall reason if all of a job's requested files are waiting for disk space. */
 export function whyFilesAreHeld(state: CoordinatorState, job: Job): Reason | undefined {
   const asked = chunksAt(job, job.resultChecksDue.keys())
     .flatMap(revealedAttempts)
@@ -107,18 +110,15 @@ export function filesDueMs({ record }: Job): number {
   return record.spec.config.taskTimeout * 1000 + 60_000
 }
 
-/** Files wait while the coordinator is away, or its disk is full. */
+/** Timeouts restart after a coordinator outage or a full disk. */
 export function readyForFilesSince({ isFull, heardSince, fullUntil = 0 }: CoordinatorState, now: number): number {
   return isFull === true ? now : Math.max(heardSince, fullUntil)
 }
 
-/** They may take so many times longer for each further host that has had such files: they may really be large. */
+/** Timeout multiplier for each further host with these files, which may really be large. */
 const PATIENCE = 4
 
-/**
- * The results of a chunk whose files have not come in that time, while another worker is idle.
- * @param idle workers that have nothing else to do
- */
+/** Results whose files timed out while another worker is idle. */
 export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle: readonly string[]): ResultsStored[] {
   const leastMs = filesDueMs(job)
   const readySince = readyForFilesSince(state, now)
@@ -148,8 +148,8 @@ function isAsked({ awaitedFiles }: CoordinatorState, { result }: RevealedAttempt
 }
 
 /**
- * True for a worker that may run the chunk, or has run it where the results that are not waited for can decide it. Else
- * slow honest workers would be given up for each other, until none may have the chunk.
+ * True if the worker can run the chunk, or already has and the remaining results can decide it. Otherwise slow honest
+ * workers would displace each other until none is eligible.
  */
 function couldStepIn(state: CoordinatorState, job: Job, chunk: Chunk, slow: readonly Attempt[], peer: string): boolean {
   const rest = { ...chunk, attempts: chunk.attempts.filter(attempt => !slow.includes(attempt)) }

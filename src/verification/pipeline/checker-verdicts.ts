@@ -2,23 +2,22 @@ import { resultCheckerOf, type Verdict } from '../../model/block.ts'
 import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 
-// An app may bring a script of its own, its result checker. A checker says of one result whether it is right, a
-// comparator of two whether they are equal. What it said is kept with the chunk: nothing is asked twice.
+// An app may supply a result checker: a checker validates one result, a comparator compares two. Verdicts are cached
+// on the chunk.
 
 export function hasResultChecker({ record }: Job): boolean {
   return resultCheckerOf(record.spec.app.manifest) !== undefined
 }
 
-/** True for apps whose checker says of one result alone whether it is right. */
+/** True for apps whose checker validates a single result. */
 export function checksEachResult({ record }: Job): boolean {
   return record.spec.app.manifest.determinism === 'self-checked'
 }
 
 /**
- * Values of the results to show the result checker next: two to a comparator, one to a checker. Undefined when there is
- * nothing left to ask. Each result is compared with the same one, a trusted one if there is any. So there are no more
- * comparisons than results, and no chain of small differences makes a wrong result count. When the script gave no
- * answer about a stranger's result, it is tried on the trusted one: if it fails there too, the script is at fault.
+ * The next values to check (two for a comparator, one for a checker), if any. All results are compared with one
+ * reference, preferably trusted, so the cost is linear and small differences cannot accumulate. If the script fails on
+ * an untrusted result, it is probed with the trusted one to assign blame.
  */
 export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
   const questions = questionsOf(job, chunk)
@@ -35,7 +34,7 @@ export function resultCheckerIsBroken(job: Job, chunk: Chunk): boolean {
   return verdict !== undefined && verdict !== 'yes'
 }
 
-/** The value this result counts as by the verdicts there are, when that is not its own. */
+/** The other value that this result was judged equivalent to, if any. */
 export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): string | undefined {
   const reference = referenceOf(job, chunk)
   const isEqual =
@@ -72,7 +71,7 @@ function questionsOf(job: Job, chunk: Chunk): readonly (readonly string[])[] {
   return reference === undefined ? [] : others.map(attempt => questionOn(job, attempt, reference))
 }
 
-/** A trusted worker is believed, but not against a reference run: else its right result would count as a wrong one. */
+/** A trusted result is checked only against a reference run, where a mere byte difference would count as wrong. */
 function needsCheck(job: Job, { trusted, result }: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
   return result.value !== reference?.result.value && (!trusted || (reference !== undefined && outranks(job, reference)))
 }
@@ -87,8 +86,8 @@ function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAt
 }
 
 /**
- * The result others are compared with. It must be the one that decides, as only a verdict against that blames a worker:
- * a trusted one, else for a comparator the first, for a checker the first it found right.
+ * The baseline for comparisons: a trusted result, else the first (comparator) or the first valid one (checker). It
+ * must be the deciding result, since only a verdict against that blames a worker.
  */
 function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
   const all = revealedAttempts(chunk)

@@ -52,9 +52,9 @@ import {
 export type Plan =
   /** for results that are about to come, or for a run that is under way or will be started */
   | { readonly kind: 'wait'; readonly for: 'results' | 'run' }
-  /** the app's result checker has to say something first */
+  /** run the app's result checker first */
   | { readonly kind: 'check-results' }
-  /** the result checker found results equal, or no longer: each counts as the value beside it */
+  /** equivalences changed: each result now counts as the paired value */
   | { readonly kind: 'note-equal'; readonly results: readonly (readonly [RevealedAttempt, string | undefined])[] }
   | { readonly kind: 'ask-for-reveals' }
   /** the audit of the batch this result is in decides */
@@ -78,11 +78,11 @@ export type Plan =
       readonly comparisons: 0 | 1
       readonly disagreements: 0 | 1
     }
-  /** results that were shown after the chunk had its value */
+  /** results revealed after the decision */
   | { readonly kind: 'accept-late'; readonly risk: number | undefined; readonly wrong: readonly WrongResult[] }
   /** results differ: a reference run decides where there can be one, else more votes */
   | { readonly kind: 'dispute' }
-  /** a late result contradicts the chunk's value, which rests on the word of workers alone */
+  /** a late result contradicts a value that only workers vouch for */
   | { readonly kind: 'reopen' }
   | { readonly kind: 'fail'; readonly code: ReasonCode; readonly text: string }
 
@@ -94,7 +94,7 @@ interface WrongResult {
 /** Who is to blame for a result that differs from the accepted one. */
 export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'unclear' | 'none'
 
-/** Compares the results of a chunk that were shown. */
+/** Compares a chunk's revealed results. */
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
   if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
   if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
@@ -112,9 +112,7 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
     : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
 }
 
-/**
- * True while a worker that was asked for its result is about to show it, where that counts only before the decision.
- */
+/** True while the decision must wait for a connected worker's requested reveal. */
 function revealIsDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   return (
     awaitsReveals(state, job, chunk) &&
@@ -134,14 +132,14 @@ export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): 
 }
 
 /**
- * True where the submitter believes every worker, and the app's comparator cannot run here. A stranger could show its
- * result beside that of a copy, and the chunk would wait for good to have the two compared.
+ * True if the job accepts any single result and the comparator cannot run here. A speculative copy's second result
+ * would otherwise wait forever to be compared.
  */
 function believesUnchecked(state: CoordinatorState, job: Job): boolean {
   return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
 }
 
-/** What the app's own script has to say, or has said, before results are compared. */
+/** Requests or applies result checker verdicts, which precede voting. */
 function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
   if (nextResultCheck(job, chunk) !== undefined) {
     if (!believesUnchecked(state, job)) return { kind: 'check-results' }
@@ -172,7 +170,7 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
 
 function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   if (checksEachResult(job)) return goByChecker(job, chunk)
-  // the reference run decides, also over the result of a peer that it trusts
+  // a reference run overrides even a trusted worker
   const reference = referenceResult(state, chunk)
   if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
   return isAdaptive(job) ? goByCredibility(state, job, chunk, now) : goByQuorum(state, job, chunk, now)
@@ -195,7 +193,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   if (votes.some(vote => vote.trusted)) {
     if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
-    // a trusted peer that was taken over must not have others struck
+    // a compromised trusted worker must not get others struck
     const isOpen = values > 1 && isVerifiable(job) && hasReference
     return isOpen ? { kind: 'dispute', values } : decideByQuorum(votes, 1)
   }
@@ -216,16 +214,15 @@ export function isAuditedHere(chunk: Chunk): boolean {
 }
 
 /**
- * Votes settle a dispute only where no reference run can. Two that agree may be a coalition, so that more have to,
- * where there are any that could. Never do fewer count than the submitter asked for: liars show their results first,
- * and need no credit, so that others are missing just when the first of them has made it a dispute.
+ * Votes settle a dispute only if no reference run can. Two may collude, so more must agree if available, and never
+ * fewer than the requested replicas: attackers reveal first and need no credit, so honest workers may be absent.
  */
 function goByQuorum(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   const votes = votesOf(revealedAttempts(chunk))
   const hasTrusted = votes.some(vote => vote.trusted)
   if (votes.length === 0) return { kind: 'wait', missing: chunk.quorum }
-  // others said that the app fails on it: one result that came all the same does not count by itself
+  // others reported an app failure, so an untrusted result cannot decide
   if (chunk.audit === 'trusted' && !hasTrusted) return { kind: 'wait', missing: 0 }
   if (!chunk.disputed || hasReference || hasTrusted) return decideByQuorum(votes, chunk.quorum)
   return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? NEWCOMERS : 1, fixedReplicas(job))
@@ -251,7 +248,7 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
   const isWide = chunk.quorum >= mostRunsOf(state, job, chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
-  // else each look at a chunk that waits for its turn here would count as a run, and after many no check is missed
+  // otherwise each review of a queued reference run would raise the quorum, until the run limit waives checks
   if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
   const isWorthTrying = mayRunReference(state, job) && failuresHere(state, chunk) === 0
   if (hasReference && (isWide || isWorthTrying)) return { kind: 'run-reference' }
@@ -279,7 +276,7 @@ export function decideAuditedResult(
   now: number
 ): Plan {
   const value = countedValue(attempt)
-  // `decideChunk` may not have seen the others yet, or not that the one has gone which this counts as
+  // `decideChunk` may not yet have seen the other results, or the removal of the one this is equivalent to
   const areAlike = revealedAttempts(chunk).every(other => countedValue(other) === value)
   const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
   return isOpen && areAlike && holdersOf(chunk, value).length > 0
@@ -305,7 +302,7 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   const isAppsFault =
     disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
   const differing = compared.filter(attempt => countedValue(attempt) !== value)
-  // with one more key a trusted peer could have the app blamed, and all its lies that are not drawn would count
+  // with a second key, a trusted worker could shift blame to the app and keep its unaudited wrong results
   const canTell = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
   const suspects = canTell ? differing.filter(({ trusted, own }) => trusted && !own) : []
   const wrong = differing.map(attempt => ({
@@ -333,15 +330,15 @@ function faultOf(
   return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
 }
 
-/** A worker is struck only if the other value is so credible, however little is enough for the job. */
+/** Credibility required for a strike, regardless of the job's confidence. */
 const ENOUGH_TO_STRIKE = 0.989999
 
-/** True when a value is right beyond doubt among all results of the chunk. One stranger's word is not enough. */
+/** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
 function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
   if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
   if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
-  // such a job does not wait for missing hosts, and after a break the liars are back first
+  // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
   if (!isAdaptive(job)) return now >= state.heardSince + RETURN_MS
   const best = mostCredible(weighVotes(state, job, voters, now))
   return best?.value === value && best.credibility >= ENOUGH_TO_STRIKE
@@ -351,7 +348,7 @@ function without(attempts: readonly RevealedAttempt[], wrong: readonly WrongResu
   return attempts.filter(attempt => !wrong.some(other => other.attempt === attempt))
 }
 
-/** Compares results that were shown after the chunk had its value with that value. */
+/** Compares late reveals with the accepted value. */
 export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
   const { value = '', risk } = chunk
   const late = attemptsIn(chunk, 'REVEALED')
@@ -374,7 +371,7 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
   return { kind: 'accept-late', risk: isSurer ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk, wrong }
 }
 
-/** Being first decides nothing: a liar is quick, and would keep its lie and have the honest worker doubted. */
+/** Arrival order must not decide: a forged result comes first and would discredit the honest worker. */
 function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
   if (canRunReference(state, job, chunkNumericClass(chunk))) return true
   if (attemptsIn(chunk, 'VERIFIED').some(({ trusted }) => trusted)) return false

@@ -67,7 +67,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   else endAttempt(turn, found, 'FAILED', failure.reason)
   const failures = attemptsIn(chunk, 'FAILED').length
   chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
-  // else those that are back first after a break would wear the chunk out with input that they say did not come
+  // otherwise the first hosts back from an outage could exhaust the attempts with fake transport failures
   if (!attempt.trusted && 2 * failures >= maxAttempts(job, chunk))
     chunk.retryAtMs = Math.max(chunk.retryAtMs, hostsBackAt(turn.state, job))
   const tail = failure.stderrTail.trim().split('\n').slice(-5).join('\n').slice(-LIMITS.reasonChars)
@@ -83,21 +83,21 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
     chunk.failedAtTrusted = true
   const isInDoubt = chunk.failedAtTrusted === true
   if (isInDoubt && askOthers(turn, found)) return
-  // a trusted worker that did not get the input confirms nothing that strangers have said
+  // a trusted worker that never got the input does not confirm untrusted reports
   const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isWornOut
   if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
     if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
     if (runHereInstead(turn, job, chunk)) return
     if (othersMayTell(turn, job, chunk)) return
     if (!isWornOut && mayBeSabotage(turn, job, chunk)) {
-      // the next host waits only while its failure could not count: the owner of a broken app wants to know
+      // skip the backoff once another failure would count, so that a broken app is reported quickly
       if (failure.failureClass !== 'transport') chunk.retryAtMs = Math.max(turn.now, hostsBackAt(turn.state, job))
       return
     }
   }
   if (isHopeless && !isBelieved && !isInDoubt && awaitsAudit(turn, found))
     return failEndlessChunk(turn, job, chunk, failure.reason.code)
-  // else results could be made up without risk wherever the app fails
+  // otherwise forging results would be risk-free wherever the app fails
   const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
   if (areMadeUp && chunk.state === 'ACTIVE')
     for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
@@ -112,10 +112,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   }
 }
 
-/**
- * Gives up the chunks that waited for the word of one more host, where none is left: it may have refused the job since.
- * True when there were any.
- */
+/** Fails chunks that awaited one more host's confirmation when no host is left. Returns true if any failed. */
 export function failDesertedChunks(turn: Turn, job: Job): boolean {
   const before = job.record.failed
   for (const chunk of chunksAt(job, job.wanting)) {
@@ -135,7 +132,7 @@ function failsNodes({ nodeFailures }: Chunk): boolean {
   return nodeFailures.length >= 3
 }
 
-/** True while checks of a proven host have not got through. Were the chunk to fail, its other lies would count. */
+/** True while audits of a proven host are undelivered. Failing the chunk would let its other results stand. */
 function awaitsAudit(turn: Turn, found: Found): boolean {
   const { job, chunk, attempt } = found
   const { state } = turn
@@ -144,8 +141,8 @@ function awaitsAudit(turn: Turn, found: Found): boolean {
 }
 
 /**
- * A job that fails while such audits are open catches no host, but its retry decides their results again. So it is with
- * audits in dispute, which accomplices can draw out until the job's time is over.
+ * When a job fails with undelivered or disputed audits, which accomplices can prolong until its timeout, no host is
+ * penalized but a retry verifies their results again.
  */
 export function doubtUnaudited(turn: Turn, job: Job): void {
   const inDoubt = (chunk: Chunk): readonly Attempt[] => {
@@ -159,10 +156,10 @@ export function doubtUnaudited(turn: Turn, job: Job): void {
   for (const host of new Set(results.map(hostOf))) doubtPaidResults(turn, job, host)
 }
 
-/** Attempts of one chunk, blameless ones included, before it is given up. */
+/** Maximum attempts per chunk, including blameless ones. */
 const MOST_ATTEMPTS = 100
 
-/** Gives a chunk up that has had too many attempts. A result that none of them could confirm counts as made up. */
+/** Fails a chunk after too many attempts. A result that none could confirm counts as forged. */
 export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
   // among hundreds of hosts a dispute needs more results than that, see `mostRunsOf`
   const votes = resultsDiffer(chunk) ? revealedAttempts(chunk).length : 0
@@ -172,7 +169,7 @@ export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: Reaso
   giveUpChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
 }
 
-/** False where a trusted machine alone has failed, and may be too slow, too small or unfit for the app. */
+/** False if only a trusted machine failed, and it may be too slow, too small or unsuitable for the app. */
 function failsAnywhere({ state, now }: Turn, { job, chunk, attempt }: Found, { reason: { code } }: Failure): boolean {
   if (failedChecks(chunk) > 0) return true
   return code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED' && passesFor(state, job, attempt.worker, now) > 0
@@ -183,16 +180,16 @@ function hasProvenResult(turn: Turn, { job, chunk }: Found): boolean {
 }
 
 /**
- * Has more hosts run a chunk before one is caught for its result: an app may fail now and then, at trusted machines
- * too. False where enough have failed, or nobody is left to ask.
+ * Runs the chunk on more hosts before penalizing one, since apps can be flaky on trusted machines too. Returns false
+ * if enough have failed or none is left.
  */
 function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
   const { state } = turn
   const here = failuresHere(state, chunk)
   if (here === 0 && runHereInstead(turn, job, chunk)) return true
-  // a dispute would only come here again
+  // a dispute would only trigger another reference run
   if (here > (chunk.disputed ? 0 : 1)) return false
-  // a run here begins before any worker is back; should no others come, a second one decides
+  // after an outage, a reference run precedes the workers' return; if none returns, a second one decides
   const areAway = attempt.worker === state.self && wasBreak(state, chunk, turn.now)
   if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(turn, job, chunk))) return false
   if (attempt.worker === state.self) chunk.audit = 'any'
@@ -201,20 +198,19 @@ function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
   return true
 }
 
-/** One has a result: a few that say it fails must not end the chunk while others can tell who is right. */
+/** True if the chunk has a result and other hosts can still arbitrate between it and the failure reports. */
 function othersMayTell({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
-  // accomplices could wear the chunk out beforehand, so that too few checks fail to catch a liar
+  // count only checks: accomplices could use up the attempts before enough checks fail to expose a forgery
   const failed = attemptsIn(chunk, 'FAILED').filter(({ isCheck }) => isCheck === true || !isAdaptive(job))
   if (failed.length >= maxAttempts(job, chunk) || attemptsIn(chunk, 'REVEALED').length === 0) return false
-  // awards end together, and the accomplice of a contradicted liar could fail just while they are renewed
+  // awards expire together, and an accomplice could time its failure to their renewal
   const isAnyLeft = resultsDiffer(chunk) ? othersMayCome(state, job, chunk, now) : canBeTaken(state, job, chunk)
   return isAnyLeft && !areMostUnable(state, job, chunk)
 }
 
 /**
- * True while the coordinator runs another chunk itself, and a worker is left that could run this one. Strangers can say
- * of every chunk that it fails, and all would wait here, where one runs at a time. Once a chunk has failed here too,
- * workers are believed.
+ * True while the coordinator is busy with another chunk and a worker could run this one. False failure reports would
+ * otherwise queue every chunk for serial reference runs. Workers are believed once a chunk has really failed.
  */
 function othersMayTry(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   return (
@@ -236,7 +232,7 @@ function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reaso
   if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })
   if (failureClass === 'app' && !chunk.appFailures.includes(worker)) chunk.appFailures = [...chunk.appFailures, worker]
   if (failureClass === 'node' && worker !== turn.state.self) {
-    // machines of one operator are often alike, and may all lack the same
+    // count per operator, whose machines often share a defect
     const { operator = '' } = turn.state.workers.get(worker)?.offer ?? {}
     const who = operator === '' ? worker : `operator:${operator}`
     if (!chunk.nodeFailures.includes(who)) chunk.nodeFailures = [...chunk.nodeFailures, who]
@@ -244,15 +240,15 @@ function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reaso
   }
 }
 
-/** In 0..1, the same for the same seed, chunk and epoch, and not to be guessed by others. */
+/** Jitter in [0, 1): deterministic, but unpredictable without the job's seed. */
 function jitter(job: Job, chunk: Chunk): number {
   const text = `backoff/${job.record.seed}/${chunk.index}/${chunk.epoch}`
   return createHash('sha256').update(text).digest().readUInt32BE() / 2 ** 32
 }
 
 /**
- * Failures a chunk may cost before it is given up. Each further result makes up for one: among many hosts a dispute has
- * so many lots that those of a coalition would wear the chunk out, and its liar would never be caught.
+ * Failure limit of a chunk. Each extra result offsets one failure: a large dispute has so many draws that a
+ * coalition's failures would end the chunk before its forger is penalized.
  */
 function maxAttempts(job: Job, chunk: Chunk): number {
   const { retries } = job.record.spec.config

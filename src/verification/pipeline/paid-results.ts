@@ -8,36 +8,36 @@ import { RESULTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { weighSupport } from './second-looks.ts'
 
-// A worker may ask for its pay at any time, so pay cannot make a result final: a liar would have each lie paid before
-// an audit catches the next. While a job runs, paid results of a caught worker are decided again. The pay stays with
-// the worker, because receipts only grow. Paid chunks are not in memory, so an effect reads them from the store first.
+// Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
+// runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
+// chunks are not in memory, so an effect loads them first.
 
-/** Chunks that one effect reads at most. */
+/** Maximum chunks read per effect. */
 const READ_AT_ONCE = 256
 
 /**
- * A worker was caught: the job does not end before it has looked at the paid results of that worker.
- * @param worker or the host of all its keys
+ * Queues a penalized worker's paid results for review before the job can end.
+ * @param worker a peer ID, or a host to cover all its keys
  */
 export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const { record } = job
   const paid = job.paidChunks.get(worker)
   if (paid === undefined) return
-  // results of a trusted peer count at once: it can make up any number while its first audit runs
+  // review all of a trusted peer's results: it can forge any number during its first audit
   for (const index of isNamed(turn.state, worker) ? paid : paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
   record.doubted = [...new Set([...(record.doubted ?? []), worker])]
   turn.saveJob(job)
 }
 
 /**
- * On average a liar gets one lie through for each result between two audits before it is caught. Among more results
- * than these, that is within the share that the job accepts. So one error of an honest machine costs a bounded amount.
+ * Review window, which bounds the cost of one honest error. An attacker passes about 1 / (audit rate) wrong results
+ * before detection, which is within the error budget of any longer history.
  */
 function mostDoubted({ policy }: Job): number {
   return Math.round(1 / (LEAST_AUDIT_RATE * policy.epsilon))
 }
 
-/** Has the next doubted chunks read, unless some are being read. */
+/** Loads the next chunks to review, unless a read is in flight. */
 export function readDoubtedChunks(turn: Turn, job: Job): void {
   if (job.record.doubted === undefined || job.isReadingDoubted === true) return
   if (job.doubtedChunks.size === 0) {
@@ -49,7 +49,7 @@ export function readDoubtedChunks(turn: Turn, job: Job): void {
   turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_AT_ONCE) })
 }
 
-/** A paid result stands where `weighSupport` finds it sure enough. Else its chunk begins again. */
+/** Keeps paid results that `weighSupport` still accepts, and restarts the other chunks. */
 export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   const { record } = job
   if (job.isReadingDoubted !== true) return
@@ -64,7 +64,7 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
-    // another key of a caught host may still be proven, and must not be paid again for its word alone
+    // another key of a penalized host may still be proven, and must not be paid again for an unreplicated result
     if (isAlone && !isDoubted(supporters[0]?.worker)) beginAgain(turn, job, chunk, [])
     else if (isAlone || !isEnough) beginAgain(turn, job, chunk, believed)
     else {
@@ -75,7 +75,7 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   }
 }
 
-/** @param believed their workers may have the chunk again; the hosts of the others may not */
+/** @param believed attempts whose workers may rerun the chunk; the others' hosts may not */
 function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Attempt[]): void {
   const { record } = job
   const chunk = { ...restarted(job, stored), attempts: stored.attempts, excluded: stored.excluded }
@@ -96,6 +96,6 @@ function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Atte
   record.verified--
   record.decided--
   record.checks.revoked++
-  // else hosts could have themselves caught in turn, and be paid for the same work again and again
+  // otherwise hosts could get penalized in turn and be paid repeatedly for the same chunk
   if (!isSecondTime || !runHereInstead(turn, job, chunk)) requeue(turn, job, chunk)
 }

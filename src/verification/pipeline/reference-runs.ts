@@ -24,7 +24,7 @@ import { isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 
-/** Starts the reference runs that chunks wait for, as many as run at a time. */
+/** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
   if (provedNondeterministic(job)) for (const chunk of recallUnverifiable(turn, job)) reviewChunk(turn, job, chunk)
   if (!canRunReference(turn.state, job) || !mayRunReference(turn.state, job)) return
@@ -43,7 +43,7 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
   }
 }
 
-/** Runs the next chunk that no worker has had, or that failed where it was. */
+/** Runs the next requeued or fresh chunk. */
 function runNextChunk(turn: Turn, job: Job): void {
   if (!mayRunReference(turn.state, job)) return
   for (const index of job.wanting) {
@@ -58,7 +58,7 @@ function runNextChunk(turn: Turn, job: Job): void {
   startReferenceRun(turn, job, fresh)
 }
 
-/** Chunks looked at, to see whether another worker can check them. */
+/** Waiting chunks scanned for a missing verifier. */
 const LOOK_AHEAD = 16
 
 /** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
@@ -69,10 +69,10 @@ function standIn(turn: Turn, job: Job): void {
   for (const index of job.wanting) {
     const chunk = job.chunks[index]
     if (++looked > LOOK_AHEAD) return
-    // a worker that runs the chunk now is to be checked, not overtaken: it would not be paid
+    // do not overtake a running worker: it would go unpaid
     if (
       chunk === undefined ||
-      // without awards the workers wait for their pay, which none gets before a result is checked
+      // no awards means that workers await payment, which needs a verified result
       (workers.length === 0 ? attemptsIn(chunk, 'COMMITTED', 'REVEALED') : chunk.attempts).length === 0 ||
       chunk.attempts.some(({ state }) => state === 'LEASED' || state === 'RUNNING') ||
       workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
@@ -82,14 +82,14 @@ function standIn(turn: Turn, job: Job): void {
   }
 }
 
-/** A check is overdue after so many times as long as the results before it took, and no sooner than this. */
+/** A check is overdue after this multiple of the earlier runs' duration, with a minimum. */
 const OVERDUE = { times: 8, leastMs: 30_000 } as const
-/** When a result was first seen to lack a check: one that is audited has waited for its batch before. */
+/** When a result first lacked a check. Excludes the time it waited for its batch. */
 const lackedSince = new WeakMap<Attempt, number>()
 
 /**
- * Among few hosts one stranger may be all that is left for a check, and can seem about to give it for good: its keys
- * keep a round open, or take the chunk in turns. Among many, checks wait in line, and the lot finds others.
+ * Runs an overdue check locally. In a small pool, the last possible verifier can stall forever by keeping a round open
+ * or rotating keys. In a large one, delay is just queueing and the draw finds others.
  */
 function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
   const { state, now } = turn
@@ -100,7 +100,7 @@ function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
     if (done.length === 0 || done.length >= chunk.quorum) continue
     hosts ??= hostsThere(state, job)
     if (hosts === 0 || done.length <= COALITION * hosts) continue
-    // a worker that runs it has the time of a task
+    // a running verifier gets the full task timeout
     const runMs = openAttempts(chunk).length > done.length ? job.record.spec.config.taskTimeout * 1000 : 0
     const first = done[0] as Attempt
     const since = Math.max(lackedSince.get(first) ?? now, state.heardSince)
@@ -176,16 +176,16 @@ function giveUpRepeat(turn: Turn, found: Found, why: Reason): void {
   reviewChunk(turn, found.job, found.chunk)
 }
 
-/** True when a run lacked memory that workers have. Many apps ask for more than they use, so it is tried first. */
+/** True if the run failed for memory that only workers have. It is tried anyway, since many apps over-request. */
 function lackedMemory({ state }: Turn, job: Job, why: Reason): boolean {
   const hadLess = job.needs.minMemoryMiB > (state.config.memoryMiB ?? Infinity)
   return why.code === 'MEMORY_EXCEEDED' && hadLess && !runsHere(state, job)
 }
 
-/** Runs of a chunk that begins again and again: its app may differ each time. */
+/** Bounds the runs of a chunk that keeps restarting; its app may be non-deterministic. */
 const MOST_RUNS = 64
 
-/** Not where reputation decides: a proven liar would be rid of its audit. */
+/** Not in adaptive jobs, where a restart would let a proven attacker escape its audit. */
 function mayBeginAgain({ job, chunk }: Found): boolean {
   const isDisputed = chunk.state === 'ACTIVE' && chunk.disputed
   return isDisputed && !isAdaptive(job) && attemptsIn(chunk, 'RECALLED').length < MOST_RUNS
@@ -199,7 +199,7 @@ function dropDispute(turn: Turn, { job, chunk }: Found): void {
   requeue(turn, job, chunk)
 }
 
-/** Workers decide on the job's chunks from now on. Else each wrong result would fail one, and catch no liar. */
+/** Disables reference runs for the job. Otherwise each wrong result would fail a chunk and penalize nobody. */
 function leaveToWorkers(turn: Turn, found: Found, why: Reason): void {
   const { job } = found
   job.isTooLargeHere = true

@@ -11,15 +11,15 @@ import { dropUnchecked, reviewChunk } from './apply.ts'
 import { bringFiles } from './awaited-files.ts'
 import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
 
-/** A check that could not be made is tried again after this long. */
+/** Retry delay if the result checker could not run. */
 const TRY_AGAIN_MS = 5_000
-/** Most checks for one chunk. */
+/** Maximum checks per chunk. */
 const MOST_VERDICTS = 64
 
-/** Starts the result checks that decisions wait for, as many as run at a time, once their files are here. */
+/** Starts pending result checks whose files are local, up to the concurrency limit. */
 export function startResultChecks(turn: Turn, job: Job): void {
   const awaited = new Map<string, number>()
-  // these tell whose results cannot be read, and would wait behind all other results of that host
+  // disputes first: they identify a host with unreadable results, and would queue behind all its others
   const isDisputed = ([index]: readonly [number, number]): number => Number(job.chunks[index]?.disputed === true)
   for (const [index, notBefore] of [...job.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
     const key = `${job.record.id}/${index}`
@@ -45,12 +45,12 @@ function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
   return { value, files: agreedFiles(holders) ?? [], from: holders.map(({ worker }) => worker) }
 }
 
-/** The verdict is stored with its chunk, so that nothing is checked twice, and the chunk is decided on again. */
+/** Caches the verdict on the chunk and re-evaluates it. */
 export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked): void {
   const { chunk: index, values, verdict, text = '', unavailableAt } = checked
   turn.state.resultChecks.delete(`${job.record.id}/${index}`)
   const chunk = job.chunks[index]
-  // of a chunk that is decided or has failed little is in memory: its record in the store stays as it is
+  // finished chunks are only partly in memory, so their stored record must not be overwritten
   if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
   delete job.resultCheckTrouble
   const about = { job: job.record.id, chunk: index }
@@ -69,7 +69,7 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
     turn.saveChunk(job, chunk)
     if (verdict === 'failed') turn.warn(`the app's result checker gave no answer: ${text}`, about)
-    // strangers could have it checked for good
+    // untrusted workers could otherwise cause unlimited checks
     if (Object.keys(chunk.verdicts).length > MOST_VERDICTS && !runHereInstead(turn, job, chunk)) {
       const why = `its results were checked ${MOST_VERDICTS} times, and no more than that is done for one chunk`
       failChunk(turn, job, chunk, 'NO_AGREEMENT', why)

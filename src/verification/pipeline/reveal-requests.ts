@@ -11,10 +11,10 @@ import { type Chunk, type Found, idOf, isStored, type Job } from '../../coordina
 import type { Turn } from '../../coordinator/turn.ts'
 import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 
-/** What a worker says so soon after a request it may have said before it, as while the coordinator slept. */
+/** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const ON_THE_WAY_MS = 1000
 
-/** A worker is done and bound to its result, which it shows once it is asked. */
+/** Handles a worker's commitment to a result. */
 export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   const found = findAttempt(turn.state, worker, commit.attempt)
   if (found === undefined) {
@@ -27,7 +27,7 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   const { job, chunk, attempt } = found
   if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
     if (chunk.state === 'VERIFIED' && !comparesBytes(job)) {
-      // the result checker is not called again: better to say so now, without an acknowledgement, than later
+      // the result checker will not run again, so recall now, before acknowledging
       endUnneeded(turn, found)
       return
     }
@@ -39,16 +39,16 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
     turn.now - attempt.reveal.askedAt > ON_THE_WAY_MS &&
     attempt.reveal.isComing !== true
   ) {
-    // a worker that says again that it is done has not heard the request
+    // a repeated commit means that the reveal request was lost
     askForReveal(turn, { job, chunk, attempt })
   }
   turn.send(worker, { commitAck: { attempt: idOf(found) } })
-  // it did not hear the verdict
+  // the verdict was lost
   if (attempt.state === 'VERIFIED' && isStored(chunk)) tellAccepted(turn, found)
   askForReveals(turn, job, chunk)
 }
 
-/** The worker is done with an attempt, and free for another. */
+/** Records the commitment and frees the worker's slot. */
 export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAttempt {
   const { job, attempt } = found
   job.expiries.delete(attempt.worker)
@@ -63,7 +63,7 @@ export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAtt
   return committed
 }
 
-/** The slot this ran in was free since as many commits ago as there are slots. */
+/** Estimates when this run's slot became free: N commits ago, for N slots. */
 function noteSlotFree(turn: Turn, peer: string): number | undefined {
   const worker = turn.state.workers.get(peer)
   if (worker === undefined) return undefined
@@ -75,10 +75,7 @@ function noteSlotFree(turn: Turn, peer: string): number | undefined {
   return freeAt
 }
 
-/**
- * Asks for the results of a chunk once enough workers have committed that they can be compared: until then none has
- * shown a result that another could copy.
- */
+/** Requests reveals once enough workers have committed, so that none can copy another's result. */
 export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
   const bound = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
   const [first] = bound
@@ -108,7 +105,7 @@ function waitsForBatch(job: Job, chunk: Chunk, attempt: Attempt): boolean {
   )
 }
 
-/** The result is audited with others of its worker. If the worker was struck since its lease, another run checks it. */
+/** Adds the result to its worker's audit batch, or replicates it if the worker is no longer established. */
 function keepForBatch(turn: Turn, found: Found): void {
   const { job, chunk, attempt } = found
   if (reputationLevelOf(turn.state, job, attempt.worker, turn.now) === 'established') {
@@ -119,7 +116,7 @@ function keepForBatch(turn: Turn, found: Found): void {
   requeue(turn, job, chunk)
 }
 
-/** Asks for one result, for the first time or once more. */
+/** Sends or repeats a reveal request. */
 export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
   const { worker, commitment, reveal } = found.attempt
   reveal.since ??= reveal.askedAt ?? turn.now
@@ -127,7 +124,7 @@ export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
   turn.askReveal(worker, commitment.batch?.id ?? '', { commitment: commitment.hash, ...idOf(found) })
 }
 
-/** Most results asked for in one message. */
+/** Maximum attempts per reveal request. */
 const MOST_REVEALS = 1024
 
 /** Sends the reveal requests of this turn, one per worker and batch, bound to its commitments by their Merkle root. */

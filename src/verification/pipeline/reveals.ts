@@ -27,7 +27,7 @@ import { awaitsReveals } from './decide.ts'
 import { askForReveal, noteCommit } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
 
-/** A worker shows its result. If it is what it is bound to, the results of the chunk are compared. */
+/** Validates a reveal against its commitment, then reviews the chunk. */
 export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   const found = findCommitted(turn, worker, reveal.attempt) ?? takeAtOnce(turn, worker, reveal.attempt)
   if (found?.attempt.reveal.askedAt === undefined) return
@@ -37,7 +37,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
     size: file.content?.size ?? 0,
     sha256: hex(file.content?.sha256 ?? new Uint8Array())
   }))
-  // the hash is the same in any order, so none of the worker's choice may reach an assembler
+  // the hash ignores order, so a worker-chosen order must not reach the assembler
   files.sort((a, b) => comparePaths(a.path, b.path))
   const value = resultHash({ exitCode: reveal.exitCode, files })
   const problem = fileListProblem(files, appLimits(job.record.spec))
@@ -47,9 +47,9 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
     return
   }
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
-  // liars can find out whether a lot has fallen on an accomplice, and would show a lie only then
+  // redraw: an attacker could learn whether an accomplice was drawn, and reveal a forgery only then
   if (revealedAttempts(chunk).length === 0) job.secondWorkers.delete(chunk.index)
-  // or have checks drawn for another result, which they take back later
+  // it could also collect checks with a decoy result that it later withdraws
   if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) forgetChecks(chunk)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
   drawTrustedResult(turn, found)
@@ -58,7 +58,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   reviewChunk(turn, job, chunk)
 }
 
-/** A worker whose word is enough shows its result without a commitment before. */
+/** Accepts a trusted worker's reveal without a prior commitment. */
 function takeAtOnce(turn: Turn, worker: string, id: AttemptId | undefined): Found<CommittedAttempt> | undefined {
   const found = findAttempt(turn.state, worker, id)
   if (found === undefined || !mayShowAtOnce(found.attempt)) return undefined
@@ -80,21 +80,21 @@ function revealProblem(
 ): string | undefined {
   const { exitCode, resultHash: shown, nonce, attestation } = reveal
   const { commitment, worker, trusted, showsAtOnce } = found.attempt
-  if (exitCode !== 0) return `it showed the result of a run that ended with code ${exitCode}`
+  if (exitCode !== 0) return `it revealed the result of a run that ended with code ${exitCode}`
   const isNamed = value === hex(shown)
   if (commitment.hash === '') return isNamed ? undefined : 'its files are not those of the result it named'
   if (!isNamed || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
-    return 'what it showed is not what it had committed to'
-  // it does not sign what it shows at once, which may come after the commitment that it sent because no answer came
+    return 'what it revealed is not what it had committed to'
+  // immediate reveals are unsigned, and may arrive after a commitment that was sent as a fallback
   if (showsAtOnce === true && trusted) return undefined
   return attestationIsValid(attestationOf(state.self, found, { value, exitCode }), hex(attestation), state.signer)
     ? undefined
-    : 'it did not sign for what it was given to run and what it showed'
+    : 'it did not sign for what it was given to run and what it revealed'
 }
 
 /**
- * Learns from the time a result took. Durations are the coordinator's own, from lease to commit; the time the worker
- * says it ran only splits off the overhead.
+ * Updates timing statistics. The coordinator measures lease to commit; the reported run time only separates out the
+ * overhead.
  */
 function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reportedMs: number): void {
   const { leasedAt, ahead, commitment } = attempt
@@ -113,13 +113,13 @@ function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reported
     worker.roundTripMs = withLease(worker.roundTripMs, { leasedAt, slotFreeAt, committedAt, ranMs })
 }
 
-/** The worker did its part: while the content is on its way, the reveal is not overdue. */
+/** A reveal is not overdue while its content is being transferred. */
 export function onRevealComing(turn: Turn, worker: string, id: AttemptId): void {
   const found = findCommitted(turn, worker, id)
   if (found !== undefined) found.attempt.reveal.isComing = true
 }
 
-/** Times a result is shown in vain before it is given up. */
+/** Failed transfers of a reveal before its attempt expires. */
 const MOST_LOST = 3
 
 /** The content of a result did not come. It is asked for again a few times; then its files count as unavailable. */
@@ -132,19 +132,19 @@ export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
     retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
     return
   }
-  // it did show the result: its time begins again
+  // the worker did respond, so restart its timeout
   found.attempt.reveal = { lost }
   askForReveal(turn, found)
 }
 
-/** A result that was asked for is asked for again after this long. */
+/** Retry interval for reveal requests. */
 const ASK_AGAIN_MS = 10_000
-/** Then others run the chunk: a worker is asked again whenever it says that it is done, or comes back. */
+/** Total reveal timeout. Repeated commits and reconnects trigger new requests, but do not extend it. */
 const MOST_REVEAL_MS = 60_000
 
 /**
- * Asks again for results that are overdue, and gives them up in the end. That earns no strike: somebody in between can
- * hold up the requests, and let the heartbeats through.
+ * Retries overdue reveal requests, then expires them. No strike: a man in the middle can drop requests while passing
+ * heartbeats.
  */
 export function chaseReveals(turn: Turn, job: Job): void {
   for (const chunk of chunksAt(job, job.active)) {
@@ -154,11 +154,11 @@ export function chaseReveals(turn: Turn, job: Job): void {
       if (askedAt === undefined || since === undefined || isComing === true) continue
       if (turn.state.workers.get(attempt.worker)?.connected !== true) continue
       if (turn.now - since >= MOST_REVEAL_MS) {
-        const text = `it did not show its result within ${MOST_REVEAL_MS / 1000} s`
+        const text = `it did not reveal its result within ${MOST_REVEAL_MS / 1000} s`
         retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
       } else if (turn.now - askedAt >= ASK_AGAIN_MS) askForReveal(turn, found)
     }
-    // a result that was waited for may have ended without one, or its worker been banned
+    // an awaited attempt may have ended without a result, or its worker been banned
     if (chunk.disputed || awaitsReveals(turn.state, job, chunk)) reviewChunk(turn, job, chunk)
   }
 }

@@ -12,18 +12,17 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
 
-// What becomes of results that are not paid yet when one of their workers is caught. Paid ones: paid-results.ts.
+// Review of unpaid results after one of their workers is penalized. For paid ones, see paid-results.ts.
 
 /**
- * Takes back the results of a struck worker that wait for an audit, and looks again at those that were accepted and are
- * not paid: the word of struck workers counts no more.
- * @param evidence of the result the worker was struck for
+ * Revokes a struck worker's unaudited results and reviews its accepted, unpaid ones.
+ * @param evidence for the strike
  */
 export function reviewResults(turn: Turn, job: Job, worker: string, evidence: Evidence | undefined): void {
   emptyOpenBatch(turn, job, worker)
   const unchecked = uncheckedResults(job, worker)
-  // Another member can have any worker struck, and must not undo this job. Its audits go on: else a liar would get such
-  // a strike to be rid of them.
+  // Another member can get any worker struck, so that must not affect this job. Its audits continue, or an attacker
+  // would provoke such a strike to escape them.
   if (!isStruck(turn.state, job, worker, turn.now)) return
   for (const found of unchecked) revokeAttempt(turn, found, evidence)
   for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
@@ -31,7 +30,7 @@ export function reviewResults(turn: Turn, job: Job, worker: string, evidence: Ev
   }
 }
 
-/** Once for each result is enough: an erratic app fails many audits, and those of all workers. */
+/** Reviews a result at most once: a flaky app fails many audits, on all workers. */
 export function reviewOnce(turn: Turn, job: Job, chunk: Chunk, doubted: RevealedAttempt | undefined): void {
   if (doubted === undefined || attemptsIn(chunk, 'VERIFIED').some(({ isDoubted }) => isDoubted)) return
   reviewResult(turn, job, chunk, undefined)
@@ -42,7 +41,7 @@ export function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undef
   return chunk.state === 'VERIFIED' ? attemptsIn(chunk, 'VERIFIED').find(own => own.worker === worker) : undefined
 }
 
-/** A supporter of an accepted result was caught. Unless it is sure enough all the same, the chunk is decided again. */
+/** Reopens a chunk after a supporter was penalized, unless the remaining support suffices. */
 function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
   const supporters = attemptsIn(chunk, 'VERIFIED')
   const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
@@ -59,7 +58,7 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
   revokeResult(turn, job, chunk)
   for (const attempt of supporters) {
     const found = { job, chunk, attempt }
-    // liars keep the results whose lots were lucky
+    // earlier draws no longer count: attackers keep only the results whose draws were lucky
     delete attempt.isCheck
     if (believed.includes(attempt)) become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
     else revokeAttempt(turn, found, evidence)
@@ -83,7 +82,7 @@ function revokeAttempt(turn: Turn, found: Found, evidence: Evidence | undefined)
   requeue(turn, job, chunk)
 }
 
-/** The value of a chunk does not count any more, and no worker is owed anything for it. */
+/** Revokes a chunk's accepted value and the pay owed for it. */
 export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   if (chunk.storedAt !== undefined) {
     removeUnpaid(turn.state, job, chunk)
@@ -98,7 +97,7 @@ export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
   setChunkState(job, chunk, 'PENDING')
 }
 
-/** What is left of the support for a chunk's value once one of its workers is caught. Struck ones are not believed. */
+/** The support for a chunk's value without struck workers. */
 export function weighSupport(
   state: CoordinatorState,
   job: Job,
@@ -108,7 +107,7 @@ export function weighSupport(
 ): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
   const believed = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
   const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
-  // outside of a batch no lot could catch the others, however many: they may only confirm lies that are sure to count
+  // unbatched supporters risk no audit, however many: they could confirm only forgeries that are sure to pass
   const stands = believed.some(
     ({ trusted, commitment, worker, network }) =>
       trusted || (commitment?.batch !== undefined && isProven(state, job, worker, now, network))

@@ -41,12 +41,10 @@ import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './second-looks.ts'
 import { outvotes } from '../collusion/votes.ts'
 
-/**
- * Ends an attempt whose result differs from the accepted one. Its worker is shown why, and struck if it is to blame.
- */
+/** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, accepted: string, fault: Blame): void {
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
-  // without another worker's signature nothing would show the worker that it was wrong
+  // without a signed witness there is no evidence to give the worker
   if (fault === 'none' || ((fault === 'worker' || fault === 'unclear') && !hasWitness(found, accepted))) {
     endUnneeded(turn, found)
     if (fault !== 'none') doubtWorker(turn, found)
@@ -68,7 +66,7 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
       chunk: found.chunk.index
     })
   }
-  // else a liar that no strike stops would have each chunk of the job run five times
+  // otherwise an attacker that cannot be struck would make every chunk run five times
   if (fault === 'unclear' && !isAdaptive(found.job) && outvotes(turn.state, found.job, found.chunk, accepted, turn.now))
     payForRefused(turn, found.job, found.attempt, 'no')
   const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : 'WRONG_RESULT'
@@ -79,8 +77,8 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
 }
 
 /**
- * Takes its chunks from a host that cannot pay for a result that was refused. One that answers at once can have most
- * chunks of a job, under many keys, and each would be checked or run here, one after the other.
+ * Charges a rejected result to the host's lease allowance, and recalls its chunks if that is exhausted. With Sybil
+ * keys and instant results it could take most chunks, each needing a serial check here.
  */
 export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, verdict: 'no' | 'failed'): void {
   if (payForRefused(turn, job, attempt, verdict)) return
@@ -89,10 +87,10 @@ export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, 
   turn.saveReputation(withoutPasses(reputationOf(state, attempt.worker), job.appClass))
   for (const worker of awardedWorkers(state, job))
     if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
-  // keys that had results accepted answer for themselves: they may be honest neighbours
+  // spare keys with accepted results: they may be honest neighbors
   const isMeant = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
-  // a liar can tell which of its results will be contradicted, and must not be rid of these for nothing
+  // an attacker knows which results will be contradicted, and must not shed them without penalty
   const isChecked = (other: Attempt): boolean =>
     (other.result !== undefined || other.commitment?.batch !== undefined) && restsOnRecord(turn, job, other)
   const checked = others.flatMap(openAttempts).filter(other => other.state !== 'VERIFIED' && isChecked(other))
@@ -107,9 +105,9 @@ const HOST_REFUSED = {
 }
 
 /**
- * A result of a proven worker did not pass its check, and it gets no strike. A liar can see to that: it keeps its files
- * back, or has the app or the comparator blamed. So the worker has to prove itself again, and others check the
- * results that rest on it. It is paid for those that are right.
+ * Returns a proven worker to probation after a failed check without a strike, which an attacker can arrange by
+ * withholding files or getting the app or comparator blamed. Results that rely on it are verified again, and correct
+ * ones are paid.
  */
 export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found): void {
   const { worker } = attempt
@@ -117,7 +115,7 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
   const { state, now } = turn
   const hosts = provenHostsOf(turn, job, worker)
   const reputation = reputationOf(state, worker)
-  // once is enough for other jobs: they have accepted nothing on its record since
+  // other jobs need one review only: they have not relied on its reputation since
   const jobs = passesOf(reputation, job.appClass, now) === 0 ? [job] : jobsLike(state, job)
   turn.saveReputation(withoutPasses(reputation, job.appClass))
   for (const each of jobs) {
@@ -129,8 +127,8 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
 }
 
 /**
- * Fails a chunk, and doubts those who are outvoted there. Else accomplices that make it fail would rid a liar of its
- * audit, and a retry of the job would keep its other lies.
+ * Fails a chunk and demotes its outvoted workers. Otherwise accomplices could fail it to cancel an audit, and a retry
+ * would keep the other wrong results.
  */
 export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, message: string): void {
   const results = chunk.state === 'ACTIVE' && comparesBytes(job) ? revealedAttempts(chunk) : []
@@ -149,24 +147,23 @@ function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readon
   )
 }
 
-/** True for a run of a worker that is proven, or was when it got it: a liar can be rid of its passes in another job. */
+/** True if the worker is proven, or was at lease time: an attacker can shed its passes in another job. */
 export function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
   if (!isAdaptive(job) || attempt.trusted) return false
   const { worker, network, ofNewcomer, commitment } = attempt
   return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)
 }
 
-/** The hosts at which a worker has such runs. To be asked before it loses its passes. */
+/** Hosts where the worker has runs that rely on its reputation. Call before clearing its passes. */
 function provenHostsOf(turn: Turn, job: Job, worker: string): ReadonlySet<string> {
   const own = chunksAt(job, job.active).flatMap(({ attempts }) => attempts.filter(attempt => attempt.worker === worker))
   return new Set(own.filter(attempt => restsOnRecord(turn, job, attempt)).flatMap(({ network }) => network ?? []))
 }
 
 /**
- * Has the results checked that rest on other keys of a host, one of whose keys was caught while it was proven.
- * Else each key would lie until it got some results through, alone or with an accomplice, and then stop.
- * All keys of the host have to prove themselves again, and slowly.
- * @param caughtAt the chunk that is in the middle of its decision, if it is of this job
+ * Penalizes the host of a penalized proven key: reviews its other keys' results and slows their way back to proven.
+ * Otherwise each key could cheat until some results pass, then stop.
+ * @param caughtAt the chunk currently being decided, if in this job
  */
 function doubtHost(
   turn: Turn,
@@ -207,7 +204,7 @@ export function rejectAndStrike(
   const { job, chunk, attempt } = found
   exclude(chunk, attempt.worker)
   job.record.strikes++
-  // a checker looks at one result alone: there may be none beside it to show the worker
+  // a checker judges a single result, so there may be no witness
   const isCheckersWord = code === 'WRONG_RESULT' && checksEachResult(job) && evidence === undefined
   endAttempt(turn, found, 'REJECTED', reason(isCheckersWord ? 'RESULT_CHECKER_REJECTED' : code, text), { evidence })
   strike(turn, {
@@ -217,16 +214,16 @@ export function rejectAndStrike(
     chunk: chunk.index,
     epoch: attempt.epoch,
     reason: reason(code, text),
-    // only where equal bytes are right do two results that differ prove anything to others
+    // differing results prove something to third parties only where bytes are compared
     ...(evidence === undefined || !comparesBytes(job) ? {} : { evidence })
   })
 }
 
-/** A worker was wrong: results that only it stands for count no more, and the second time it is banned. */
+/** Strikes a worker and revokes results that rely on it alone. A second strike bans it. */
 export function strike(turn: Turn, incident: Incident): void {
   const { worker, jobId, chunk, evidence } = incident
   const accuser = accuserFor(turn.state, incident)
-  // by app, as other keys of its host may have lied in a job in which it has no run
+  // by app: other keys of its host may have cheated in a job where this one has no run
   const hosts = new Map<string, ReadonlySet<string>>()
   for (const job of turn.state.openJobs)
     hosts.set(job.appClass, new Set([...(hosts.get(job.appClass) ?? []), ...provenHostsOf(turn, job, worker)]))
@@ -258,8 +255,8 @@ export function strike(turn: Turn, incident: Incident): void {
 }
 
 /**
- * On whose word a worker is struck; undefined: on that of the coordinator itself. Whatever goes wrong in the job of a
- * member may be the doing of that member, also a result that is not shown as it should be.
+ * The accuser of a strike; undefined for the coordinator itself. A member can cause any fault in their own job,
+ * including a bad reveal.
  */
 function accuserFor(state: CoordinatorState, { jobId, reason: { code } }: Incident): string | undefined {
   const job = state.jobs.get(jobId)
@@ -291,7 +288,7 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   }
 }
 
-/** Ends attempts that run, or whose result does not count yet. */
+/** Recalls matching attempts that are running or undecided. */
 export function recallUndecided(
   turn: Turn,
   job: Job,
@@ -311,8 +308,8 @@ export function recallUndecided(
 }
 
 /**
- * True where another worker takes the place of a result that was recalled, and the coordinator need not. Without
- * reputation a quick liar gets to most chunks before it is caught.
+ * True if another worker can replace a recalled result, saving a reference run. With fixed replicas, a fast attacker
+ * reaches most chunks before detection.
  */
 function isLeftToWorkers(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   return !isAdaptive(job) && canRunReference(state, job) && attemptsWanted(chunk) > 0 && canBeTaken(state, job, chunk)
@@ -334,8 +331,8 @@ function hasWitness(found: Found, accepted: string): boolean {
 }
 
 /**
- * Shows a worker, and anybody else, that its result was rejected for a reason: a worker that found the accepted value
- * signed for it, or better the coordinator itself.
+ * Publicly verifiable evidence for a rejection: a signed attestation of the accepted value, preferably the
+ * coordinator's.
  */
 function evidenceAgainst(turn: Turn, found: Found<RevealedAttempt>, accepted: string): Evidence | undefined {
   const { self } = turn.state

@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto'
 import type { AttemptId } from '../../model/task.ts'
 import { fromHex } from '../../util/hex.ts'
 
-/** A batch is closed with this many results, */
+/** Results at which a batch closes. */
 export const BATCH_SIZE = 64
-/** or after this time. */
+/** Age at which a batch closes. */
 export const BATCH_MS = 30_000
 /** Share of audits that trusted workers do. */
 export const AUDITED_BY_TRUSTED = 0.2
@@ -12,10 +12,8 @@ export const AUDITED_BY_TRUSTED = 0.2
 export const TRUSTED_AUDIT_RATE = 0.01
 
 /**
- * The coordinator's part of a draw: a secret of 32 bytes for each attempt. Its
- * hash is in the lease, so the coordinator cannot change it after the worker has
- * committed to a result. The coordinator shows it once the batch is decided. Later
- * attempts have their own, so that it says nothing about them.
+ * The coordinator's 32-byte audit secret for one attempt (`lot` on the wire). The lease commits to its hash, and it is
+ * disclosed once the batch is decided. It reveals nothing about later attempts.
  */
 export function lotOf(jobSeed: string, { jobId, chunk, epoch }: AttemptId): Uint8Array<ArrayBuffer> {
   return sha256('lot', `${jobSeed}\0${jobId}\0${chunk}\0${epoch}`)
@@ -26,16 +24,14 @@ export function lotHash(lot: Uint8Array): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * The number that a result draws. Those with the lowest numbers of a batch are
- * audited. It follows from the coordinator's lot and the worker's commitment
- * alone. Each was fixed while the other side did not know it, so neither can
- * influence the draw.
+ * A result's rank in the draw; the lowest are audited. It depends only on the coordinator's secret and the worker's
+ * commitment, each fixed before the other was known, so neither side can bias it.
  */
 export function drawnNumber(lot: Uint8Array, commitment: Uint8Array): number {
   return number('draw', lot, commitment)
 }
 
-/** Places of the results to audit. */
+/** Indexes of the results to audit. */
 export function drawAudits(numbers: readonly number[], rate: number): ReadonlySet<number> {
   return lowest(numbers, auditsOf(rate, numbers.length))
 }
@@ -65,13 +61,13 @@ export type BatchResult = readonly [chunk: number, epoch: number, commitment: st
 export interface Draw {
   /** in the order in which they were requested */
   readonly results: readonly BatchResult[]
-  /** places of the audited results */
+  /** indexes of the audited results */
   readonly drawn: readonly number[]
   /** verified passes that its worker had for the app then */
   readonly passes: number
 }
 
-/** The coordinator's draw: places of the results to audit. */
+/** The coordinator's draw: indexes of the results to audit. */
 export function drawBatch(
   jobSeed: string,
   jobId: string,
@@ -81,7 +77,7 @@ export function drawBatch(
   return drawAudits(numbersOf(jobSeed, jobId, results), rate)
 }
 
-/** Repeats a draw with the seed of its job, and says what was wrong with it. */
+/** Recomputes a draw from the job's seed and returns any discrepancy. */
 export function redrawProblem(
   jobSeed: string,
   jobId: string,
@@ -117,9 +113,9 @@ export interface BatchMember {
 }
 
 /**
- * The worker's check of a draw. Says what is wrong with it.
- * @param drawn places of the audited results, as the coordinator says
- * @param rates allowed shares of audited results
+ * Verifies a draw on the worker and returns any discrepancy.
+ * @param drawn audited indexes that the coordinator claims
+ * @param rates allowed range of the audit rate
  */
 export function drawProblem(
   members: readonly BatchMember[],
@@ -127,11 +123,11 @@ export function drawProblem(
   drawn: readonly number[],
   rates: { readonly least: number; readonly most: number }
 ): string | undefined {
-  if (lots.length !== members.length) return `it shows ${lots.length} lots for ${members.length} results`
+  if (lots.length !== members.length) return `it discloses ${lots.length} secrets for ${members.length} results`
   const forged = members.findIndex(
     (member, place) => Buffer.compare(lotHash(lots[place] as Uint8Array), member.lotHash) !== 0
   )
-  if (forged >= 0) return `the lot of result ${forged} is not the one its lease was given with`
+  if (forged >= 0) return `the secret of result ${forged} does not match its lease`
   const [least, most] = [auditsOf(rates.least, members.length), auditsOf(rates.most, members.length)]
   if (drawn.length < least || drawn.length > most)
     return `${drawn.length} of ${members.length} results were audited, ${least} to ${most} may be`

@@ -28,7 +28,7 @@ import { WorkerReceiptCheck } from './worker-receipt.ts'
 
 /** Checks the receipt of a job or of a worker, line by line. */
 export class ReceiptCheck {
-  /** set by the first line, this one or `worker` */
+  /** the first line sets either this or `worker` */
   job: JobReceiptCheck | undefined
   worker: WorkerReceiptCheck | undefined
   readonly #options: JobReceiptOptions
@@ -40,7 +40,7 @@ export class ReceiptCheck {
     this.#options = options
   }
 
-  /** Takes the next line, without its end. False when the rest cannot be read. */
+  /** Consumes a line without its terminator. Returns false if parsing cannot continue. */
   line(text: string): boolean {
     this.#lines++
     const part = this.#reader.read(text)
@@ -62,7 +62,7 @@ export class ReceiptCheck {
 
   /** All problems, after the last line. */
   end(): Problems {
-    if (!this.#reader.complete && this.#frame.count === 0) this.#frame.add('file', 'it ends before its end')
+    if (!this.#reader.complete && this.#frame.count === 0) this.#frame.add('file', 'it is truncated')
     const all = new Problems()
     for (const problems of [this.#frame, this.job?.problems, this.worker?.problems]) {
       for (const { where, what } of problems?.named ?? []) all.add(where, what)
@@ -109,9 +109,9 @@ export class JobReceiptCheck {
   #text = ''
   /** the apps of the job, the last one at the end */
   apps: readonly RecipeApp[] = []
-  /** by place of the app: how many chunks have their result from it */
+  /** decided chunks by app index */
   readonly decidedBy: number[] = []
-  /** lines that do not fit their check; `named` when another problem tells what was changed */
+  /** lines with a bad checksum; `named` if another problem identifies the change */
   readonly #changed: { readonly where: string; named: boolean }[] = []
 
   constructor(options: JobReceiptOptions) {
@@ -281,7 +281,7 @@ export class JobReceiptCheck {
     }
   }
 
-  /** The app before a mended one that gave this result; undefined for the last app. */
+  /** The replaced app that produced this result; undefined for the final app. */
   #earlierApp(place = 0): RecipeApp | undefined {
     return place < this.apps.length - 1 ? this.apps[place] : undefined
   }

@@ -6,8 +6,7 @@ import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 const TAG = 'nightshift/commitment/1\0'
 
 /**
- * Binds a worker to a result before it shows it. The worker's own peer id is part
- * of the hash, so a copy is worthless to another worker.
+ * Commits a worker to a result before the reveal. The hash includes its peer ID, so another worker cannot replay it.
  * @param resultHash 32 bytes
  * @param nonce 32 random bytes
  */
@@ -59,7 +58,7 @@ export interface Attestation extends AttemptId, Work {
   readonly exitCode: number
 }
 
-/** The signature is in hex. The same attestation always has the same one. */
+/** Returns a deterministic hex signature. */
 export function signAttestation(attestation: Attestation, signer: Signer): string {
   return signDocument('attestation', attestation, signer)
 }

@@ -16,25 +16,25 @@ export interface Deeds {
   readonly contested: number
   /** batches whose audits followed the draw */
   readonly fairDraws: number
-  /** batches whose audits did not, and requests to show results that were not committed to */
+  /** batches with a rigged draw, and reveal requests for uncommitted results */
   readonly forged: number
-  /** batches whose draw was never shown */
+  /** batches whose draw was never disclosed */
   readonly missingDraws: number
 }
 
-/** What a worker remembers of a coordinator, for itself alone. */
+/** A worker's local record of a coordinator. */
 export interface CoordinatorReputation extends Deeds {
   /** time of the last change */
   readonly at: number
 }
 
-/** Every count halves in this time, so that a coordinator that behaves better gets work done again. */
+/** Counts decay, so that a coordinator can recover. */
 const HALF_LIFE_MS = 7 * 24 * 3600 * 1000
 /** A coordinator with fewer faults is never rejected: they may be bad luck. */
 export const LEAST_FAULTS = 3
 /** A coordinator is unfair above this share of faults among all results that ended. */
 export const UNFAIR_SHARE = 0.2
-/** A forged draw is never a mistake: one is enough, until it has faded by half. */
+/** A forged draw is never accidental: one suffices, for one half-life. */
 const FORGED = 0.5
 
 const NO_DEEDS: Deeds = {
@@ -53,10 +53,10 @@ export function newCoordinatorReputation(): CoordinatorReputation {
   return { ...NO_DEEDS, at: 0 }
 }
 
-/** Reputation as it counts now. */
+/** The reputation with decay applied. */
 export function faded(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
   const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
-  // written out: a worker comes here eight times for each chunk, and a loop over the names took 3 % of its time
+  // unrolled: called eight times per chunk, where a loop cost 3 % of worker CPU
   return {
     accepted: reputation.accepted * fade,
     paid: reputation.paid * fade,
@@ -82,15 +82,14 @@ export function withDeed(
 }
 
 /**
- * Weighted faults of a coordinator. A message with a draw may be lost. A result that was rejected with evidence may be
- * wrong, or the app gives another one each time: then one user would have all workers refuse an honest coordinator.
- * What such evidence can cost a worker is bounded by the credit that it gives.
+ * Weighted fault count. Missing draws weigh less, as messages get lost. Rejections with evidence do not count, or one
+ * user's non-deterministic app would discredit an honest coordinator; the credit limit bounds their cost.
  */
 export function faultsOf({ unpaid, late, unexplained, missingDraws }: Deeds): number {
   return unpaid + late + unexplained + missingDraws / 4
 }
 
-/** Why a worker takes no more work from a coordinator, with the figures; undefined while it does. */
+/** Why a worker refuses a coordinator as unfair, if it does. */
 export function unfairness(reputation: CoordinatorReputation, now: number): Reason | undefined {
   const deeds = faded(reputation, now)
   if (deeds.forged >= FORGED)
@@ -101,10 +100,7 @@ export function unfairness(reputation: CoordinatorReputation, now: number): Reas
   const faults = faultsOf(deeds)
   if (faults < LEAST_FAULTS || faults <= UNFAIR_SHARE * (faults + Math.max(deeds.paid, deeds.accepted)))
     return undefined
-  return reason(
-    'COORDINATOR_UNFAIR',
-    `of what was done for it too much was not paid for without a reason that can be checked${figures(deeds)}`
-  )
+  return reason('COORDINATOR_UNFAIR', `it left too much work unpaid without a verifiable reason${figures(deeds)}`)
 }
 
 function figures(deeds: Deeds): string {

@@ -66,10 +66,7 @@ export function decideByQuorum(votes: readonly Vote[], quorum: number): Decision
   return { kind: 'agreed', value: votes[0]?.value ?? '' }
 }
 
-/**
- * Decides a dispute where no reference run is possible: a value wins with at least
- * two votes and the quorum, when it has so many more than any other.
- */
+/** Decides a dispute without a reference run. The winner needs two votes, the quorum, and `lead` over any other. */
 export function decideByMajority(votes: readonly Vote[], lead: number, quorum = 2): Decision {
   const counts = countsOf(votes.map(({ value }) => value))
   for (const [value, count] of counts) {
@@ -79,7 +76,7 @@ export function decideByMajority(votes: readonly Vote[], lead: number, quorum = 
   return { kind: 'wait', missing: 1 }
 }
 
-/** The risk of a wrong result. Risks are whole millionths, rounded up, so that sums are exact. */
+/** A risk of 1. Risks are integer millionths, rounded up, so that sums are exact. */
 export const CERTAIN = 1_000_000
 
 /** A batch when it was closed. */
@@ -114,7 +111,7 @@ export function riskOfBatch({ passes, drawn }: BatchFacts): number {
   return millionths(Math.min(badChance(passes), bound))
 }
 
-/** Least percentage of right results, rounded down to four decimals. Undefined without results. */
+/** Minimum percentage of correct results, rounded down to four decimals. Undefined without results. */
 export function confidenceOf(risk: number, results: number): number | undefined {
   if (results === 0) return undefined
   return Math.floor((results * CERTAIN - risk) / results) / (CERTAIN / 100)

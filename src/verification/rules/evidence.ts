@@ -42,10 +42,8 @@ const EvidenceSchema = Type.Object(
 type Attested = Readonly<Static<typeof AttestedSchema>>
 
 /**
- * Two signed results of one chunk that differ. Anyone can check it, without
- * asking either peer. It proves that one of the two is wrong, but not which one:
- * for that, run the chunk again; the hashes say with what. So it is worth as much
- * as its witness and the coordinator are trusted.
+ * Two conflicting signed results of one chunk, verifiable offline. It proves that one is wrong but not which; that
+ * takes a rerun with the hashed inputs. Until then it is only as trustworthy as its witness and coordinator.
  */
 export type Evidence = Readonly<Static<typeof EvidenceSchema>>
 
@@ -108,7 +106,7 @@ function attestationOf(evidence: Evidence, { worker, epoch, resultHash, exitCode
 }
 
 function worthless(why: string): NightshiftError {
-  return new NightshiftError('NS_E_PROTOCOL', `this is no evidence: ${why}`)
+  return new NightshiftError('NS_E_PROTOCOL', `invalid evidence: ${why}`)
 }
 
 export function evidenceToWire(evidence: Evidence): WireEvidence {

@@ -6,7 +6,7 @@ import { confidenceOf } from './credibility.ts'
 /** an amount, as decimal text */
 export const Units = Type.String({ pattern: '^(0|[1-9][0-9]{0,38})$' })
 
-/** A worker whose results count or are paid. Lines name it by its place in the statement's list. */
+/** A worker with accepted or paid results. Lines refer to it by its index in the statement. */
 const WorkerSumSchema = Type.Object({ peer: PeerId, chunks: Count, paid: Units }, closed)
 
 /**
@@ -19,7 +19,7 @@ export const JobStatementSchema = Type.Object(
     coordinator: PeerId,
     createdAt: Count,
     endedAt: Count,
-    /** the app at the end; a job that went on with a mended app has the ones before in its recipe */
+    /** the final app; the recipe lists any that it replaced */
     appHash: Sha256,
     imageDigest: Type.Optional(Sha256),
     paramsHash: Sha256,
@@ -30,7 +30,7 @@ export const JobStatementSchema = Type.Object(
     /** decides which results are audited; absent while the job can be retried */
     seed: Type.Optional(Type.String({ maxLength: 128 })),
     seedHash: Sha256,
-    /** percent: requested by the job, and the result of the lines */
+    /** percent: as requested, and as computed from the lines */
     confidence: Type.Object({ asked: Type.Number(), achieved: Type.Optional(Type.Number()) }, closed),
     /** numbers of lines; `decided` and `failed` are among the chunks */
     batches: Count,
@@ -81,7 +81,7 @@ export const BatchLineSchema = Type.Object(
     worker: PeerId,
     /** verified passes that it had for the app when the batch was closed */
     passes: Count,
-    /** places of the audited results */
+    /** indexes of the audited results */
     drawn: Type.Array(Count, { minItems: 1, maxItems: MOST_IN_BATCH }),
     /** chunk, epoch and commitment */
     results: Type.Array(Type.Tuple([Count, Count, Sha256]), { minItems: 1, maxItems: MOST_IN_BATCH }),
@@ -95,7 +95,7 @@ export const ChunkLineSchema = Type.Object(
   {
     chunk: Count,
     state: Type.Union([Type.Literal('decided'), Type.Literal('failed'), Type.Literal('open')]),
-    /** place of its app among those of the recipe, the `earlier` ones first; default 0 */
+    /** index of its app in the recipe, `earlier` ones first; default 0 */
     app: Type.Optional(Count),
     inputHash: Sha256,
     resultHash: Type.Optional(Sha256),
@@ -108,16 +108,16 @@ export const ChunkLineSchema = Type.Object(
           /** chance that it is wrong, millionths */
           risk: Type.Integer({ minimum: 0, maximum: 1_000_000 }),
           disputed: Type.Optional(Type.Literal(true)),
-          /** where a result of it is in the lines of batches */
+          /** position of its result in the batch lines */
           batch: Type.Optional(Type.Object({ line: Count, place: Count }, closed))
         },
         closed
       )
     ),
     /**
-     * the workers with this result. `worker` is a place in the statement's list, `attestation` its signature in hex.
-     * `own`: a machine of the coordinator's owner, for which the coordinator alone signs.
-     * `resultHash` is set where its own result differs and the app's result checker found it as good.
+     * Workers with this result. `worker` indexes the statement's list, and `attestation` is a hex signature. `own`
+     * marks an own worker, for which only the coordinator signs. `resultHash` is set for a different result that the
+     * result checker judged equivalent.
      */
     by: Type.Array(
       Type.Object(
@@ -149,7 +149,7 @@ export const OutputLineSchema = Type.Object(
   closed
 )
 
-/** Adds up the lines of a receipt, for its maker and for its reader. */
+/** Sums a receipt's lines, for both writer and verifier. */
 export class LineSums {
   batches = 0
   chunks = 0

@@ -7,7 +7,6 @@ import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 /** Whose receipt it is. */
 type SealKind = 'job' | 'worker'
 
-/** Longest line of a sealed file, characters. */
 export const MOST_LINE_CHARS = 16 * 1024 * 1024
 
 const LINE_DOMAIN = 'nightshift/sealed-line/1\0'
@@ -72,7 +71,7 @@ export function textHash(text: string): string {
   return createHash('sha256').update(text).digest('hex')
 }
 
-/** Reads a line. `changed`: its check does not fit. Undefined when it has no check. */
+/** Parses a line; `changed` means a checksum mismatch. Undefined if it has no checksum. */
 export function openLine(text: string): (SealedLine & { readonly changed: boolean }) | undefined {
   const [, body, check] = CHECK.exec(text) ?? []
   if (body === undefined) return undefined
@@ -156,13 +155,13 @@ function hashOf(body: string): Uint8Array {
   return createHash('sha256').update(LINE_DOMAIN).update(body).digest()
 }
 
-/** Parses a text and checks its form. Returns a sentence when something is wrong with it. */
+/** Parses and validates JSON. Returns an error message on failure. */
 export function parsed<T extends TSchema>(schema: TypeCheck<T>, text: string): Static<T> | string {
   let value: unknown
   try {
     value = JSON.parse(text)
   } catch {
-    return 'its text is no JSON'
+    return 'its text is not JSON'
   }
   if (schema.Check(value)) return value
   const error = schema.Errors(value).First()

@@ -22,7 +22,7 @@ const WorkerStatementSchema = Type.Object(
     coordinators: Type.Array(
       Type.Object(
         {
-          /** it is printed, and no signature vouches for the name of one that paid nothing */
+          /** restricted because it is printed, and unauthenticated if the coordinator paid nothing */
           coordinator: Type.String({ pattern: '^[A-Za-z0-9]{1,128}$' }),
           /** of its highest receipt */
           seq: Count,
@@ -160,7 +160,7 @@ export class WorkerReceiptCheck {
     this.#works(where, line, signed, receipt.seq === 1 ? 0n : follows ? before.receipt.cumulative : undefined)
   }
 
-  /** @param before sum of the receipt before, where it is known */
+  /** @param before the previous receipt's total, if known */
   #works(
     where: string,
     { works, coordinator }: PaymentLine,
@@ -182,7 +182,7 @@ export class WorkerReceiptCheck {
     }
     if (before === undefined) return
     const added = receipt.cumulative - before
-    // more is no fault of the worker: it cannot refuse a receipt that comes before the verdict on a result
+    // overpayment is valid: the worker cannot reject a receipt that precedes a verdict
     if (sum > added)
       problems.add(where, `receipt ${receipt.seq} adds ${added} units, the results it pays for come to ${sum}`)
   }

@@ -4,17 +4,16 @@ import { type Block, resultCheckerOf } from '../../model/block.ts'
 import { comparePaths } from '../../model/paths.ts'
 
 /**
- * What a coordinator remembers of one worker, by peer id. Workers that claim one
- * operator's name do not share it: anyone can claim a name, to get its machines
- * banned or to profit from its trust.
+ * A coordinator's record of one worker, keyed by peer ID. Not by operator name, which anyone could claim to get that
+ * operator banned or borrow its reputation.
  */
 export interface WorkerReputation {
   readonly peer: string
   /** times of strikes, oldest first */
   readonly strikes: readonly number[]
-  /** whose app gave the last of them, see `accuserOf`, and how often it has */
+  /** the latest accuser (see `accuserOf`) and its count */
   readonly struckBy?: Accusation
-  /** other members who have said so since that strike */
+  /** other members that accused it since that strike */
   readonly alsoBy?: readonly Accusation[]
   /** verified results since the last strike */
   readonly passes: number
@@ -40,7 +39,7 @@ export const STRIKE_WINDOW_MS = 30 * 24 * 3600 * 1000
 const STRIKES_TO_BAN = 2
 /** A worker whose node failed on this many jobs since its last success gets no leases for a while. */
 const CIRCUIT_JOBS = 3
-/** Then it is tried with one chunk at a time: a verified result closes its circuit, a failure opens it again. */
+/** Cooldown before the circuit breaker half-opens. A verified result then closes it; a failure reopens it. */
 export const CIRCUIT_OPEN_MS = 10 * 60_000
 /** The success rate covers about this many attempts; older ones fade. */
 const REMEMBERED_ATTEMPTS = 200
@@ -48,18 +47,18 @@ const REMEMBERED_ATTEMPTS = 200
 const DECAY_MS = 30 * 24 * 3600 * 1000
 /** Apps remembered per worker, the latest ones. */
 const REMEMBERED_APPS = 32
-/** And of the older ones, those with most passes: else tiny jobs of a member would undo all that it has proven. */
+/** Older apps kept by pass count, so that a member's tiny jobs cannot evict a worker's reputation. */
 const REMEMBERED_BEST_APPS = 16
 /** Members whose accusations are remembered per worker, the latest ones. */
 const REMEMBERED_MEMBERS = 16
-/** Verified results that count as one pass on a host that was caught. */
+/** Verified results per pass on a penalized host. */
 const RESULTS_PER_PASS = 20
 
 export function newWorkerReputation(peer: string): WorkerReputation {
   return { peer, strikes: [], passes: 0, attempts: 0, successes: 0, failedJobs: [], apps: {} }
 }
 
-/** When anything was last learned of a worker, milliseconds; 0 where that is not known. */
+/** Time of the last update, milliseconds; 0 if unknown. */
 export function lastChange({ strikes, apps, calibration, nodeFailedAt = 0 }: WorkerReputation): number {
   return Math.max(nodeFailedAt, calibration?.all.at ?? 0, ...strikes, ...Object.values(apps).map(({ at }) => at))
 }
@@ -70,7 +69,7 @@ export function passesOf(reputation: WorkerReputation, app: string, now: number)
   return found === undefined || now - found.at > DECAY_MS ? 0 : found.passes
 }
 
-/** An accepted result that nothing has checked: the worker works, but that says nothing of its results. */
+/** Records an accepted but unverified result, which shows reliability but not correctness. */
 export function withSuccess(reputation: WorkerReputation): WorkerReputation {
   return remember({ ...reputation, passes: reputation.passes + 1, failedJobs: [] }, true)
 }
@@ -97,7 +96,7 @@ export function withoutPasses(reputation: WorkerReputation, app: string): Worker
 
 const HOST = 'host '
 
-/** A host that was caught has a reputation too, under this name. */
+/** The reputation key of a penalized host. */
 export function hostName(network: string): string {
   return `${HOST}${network}`
 }
@@ -106,7 +105,7 @@ export function isHostName(name: string): boolean {
   return name.startsWith(HOST)
 }
 
-/** A key of this host failed an audit: its passes for the app count from now on. */
+/** Penalizes a host whose key failed an audit, resetting its passes for the app. */
 export function withCatch(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
   // one batch may fail many audits
   const isSameApp = hasRecordOf(host, app, at) && host.struckBy?.user === accuser && strikesInWindow(host, at) > 0
@@ -118,17 +117,18 @@ function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean 
 }
 
 /**
- * As with a ban, it counts for all apps once two say so: one may be wrong of all hosts. Two apps of one member count
- * for all of theirs, and two versions of an app of the owner for all of it: else each would let a liar start again.
- * @param accuser of the job that this is about
+ * True if a host's penalty covers this app. Like a ban, it covers all apps only after two accuse it, since one may be
+ * faulty. Two apps of one member cover all of theirs, and two versions of an owner's app cover that app; otherwise
+ * each would be a fresh start.
+ * @param accuser of the job in question
  */
 export function wasCaughtIn(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {
   return hasRecordOf(host, app, now) || isBanned(host, now, accuser)
 }
 
 /**
- * The most passes that count for any key of a host. Between two catches a liar gets up to one lie through for every
- * four passes that it has, and finished jobs keep them. So after a catch twenty results make one pass.
+ * Cap on the passes of any key at a host. Between penalties an attacker lands up to one wrong result per four passes,
+ * and finished jobs keep them. So after a penalty, twenty results earn one pass.
  */
 export function mostPassesAt(host: WorkerReputation | undefined, app: string, now: number, accuser?: string): number {
   if (host === undefined || !wasCaughtIn(host, app, now, accuser)) return Infinity
@@ -138,20 +138,20 @@ export function mostPassesAt(host: WorkerReputation | undefined, app: string, no
 const OWNERS_APP = 'app '
 
 /**
- * Who says that a result was wrong. An app of a member may lie about its workers. One of the owner may give two results
- * in turn, or have a checker that is wrong, and so be wrong of them all. An app that was mended is still the same.
+ * Identifies who accuses a worker: the member, whose apps may be malicious, or the owner's app, which may be flaky or
+ * have a faulty checker. All versions of an app are one accuser.
  */
 export function accuserOf({ user, app }: { readonly user: string; readonly app: string }, owner: string): string {
   return user === owner ? `${OWNERS_APP}${app}` : user
 }
 
-/** @param accuser when it says so again, that is no news for others; undefined: the coordinator itself */
+/** @param accuser undefined for the coordinator itself. Repeat accusations do not affect other accusers' jobs */
 export function withStrike(reputation: WorkerReputation, at: number, accuser?: string): WorkerReputation {
   const { struckBy, alsoBy = [], ...rest } = reputation
   const strikes = reputation.strikes.filter(time => time > at - STRIKE_WINDOW_MS)
   const times = strikes.length === 0 ? 0 : timesStruckBy(reputation, accuser)
   const by = accuser === undefined ? {} : { struckBy: { user: accuser, times: times + 1 } }
-  // else two members could ban all workers for all users. A host is not banned, only checked more
+  // members share one strike, or two could ban every worker for all users. Hosts are only audited more, not banned
   const areMembers = isMember(accuser) && isMember(struckBy?.user) && !isHostName(reputation.peer)
   if (struckBy === undefined || strikes.length === 0 || (times === 0 && !areMembers))
     return remember({ ...rest, ...by, passes: 0, apps: {}, strikes: [...strikes, at] }, false)
@@ -180,19 +180,19 @@ export function strikesInWindow(reputation: WorkerReputation, now: number): numb
   return reputation.strikes.filter(time => time > now - STRIKE_WINDOW_MS).length
 }
 
-/** True while a strike counts for the jobs of this user. What the apps of other members say does not. */
+/** True while a strike applies to this user's jobs. Other members' accusations do not. */
 export function isStruckFor(reputation: WorkerReputation, now: number, user: string): boolean {
   const strikes = strikesInWindow(reputation, now)
   return strikes > 1 || (strikes === 1 && (!isMember(reputation.struckBy?.user) || timesStruckBy(reputation, user) > 0))
 }
 
-/** @param accuser whose jobs it is about; without one, those of all */
+/** @param accuser include bans scoped to this accuser; omit for global bans only */
 export function isBanned(reputation: WorkerReputation, now: number, accuser?: string): boolean {
   const strikes = strikesInWindow(reputation, now)
   return strikes >= STRIKES_TO_BAN || (strikes > 0 && timesStruckBy(reputation, accuser) >= STRIKES_TO_BAN)
 }
 
-/** closed: no doubt. open: no leases. half-open: one lease at a time, to see whether the node works again. */
+/** Circuit breaker state. closed: healthy. open: no leases. half-open: one probe lease at a time. */
 export function circuitOf(reputation: WorkerReputation, now: number): 'closed' | 'open' | 'half-open' {
   if (reputation.failedJobs.length < CIRCUIT_JOBS) return 'closed'
   return now < circuitReopensAt(reputation) ? 'open' : 'half-open'
@@ -220,21 +220,21 @@ function remember(reputation: WorkerReputation, success: boolean): WorkerReputat
 /** Decides how a worker's chunks are checked; see `reputationLevel`. */
 export type ReputationLevel = 'trusted' | 'established' | 'probation' | 'banned'
 
-/** Assumed share of bad workers among strangers. */
+/** Assumed share of malicious workers among untrusted ones (F0). */
 export const BAD_SHARE = 0.2
-/** Most workers that run one chunk. After that a reference run decides, or the chunk fails. */
+/** Maximum replicas of a chunk. Beyond that a reference run decides, or the chunk fails. */
 export const MOST_REPLICAS = 7
-/** Shares of an established worker's results that are audited, at least and at most. */
+/** Bounds of an established worker's audit rate. */
 export const LEAST_AUDIT_RATE = 0.05
 export const MOST_AUDIT_RATE = 0.25
 /** Share of a job that workers on probation may have once half of the pool is established. */
 export const STRANGER_SHARE = 0.1
 
-/** What follows from the confidence that a job asks for. */
+/** Parameters derived from a job's confidence. */
 export interface Policy {
   /** largest share of wrong results that the job accepts */
   readonly epsilon: number
-  /** after so many passes for an app a worker runs its chunks alone: `K1 = ceil(F0 / ε)` */
+  /** passes after which a worker's chunks run unreplicated: `K1 = ceil(F0 / ε)` */
   readonly establishedAfter: number
 }
 
@@ -276,23 +276,21 @@ export function auditRate(passes: number, policy: Policy): number {
 }
 
 /**
- * The class of an app, for which a worker earns reputation: apps of one class run
- * the same code. The class depends on content, not on name and version. Their
- * submitter chooses those, and could let a worker earn the trust for a hard app
- * with an easy one of the same name.
- * @param imageDigest of the container image, where there is one
+ * The key under which workers earn reputation for an app. It is content-based, or a submitter could build reputation
+ * for a hard app with an easy one of the same name.
+ * @param imageDigest of the container image, if any
  */
 export function appClass({ manifest, files }: Pick<Block, 'manifest' | 'files'>, imageDigest?: string): string {
   const content = [...files]
     .sort((a, b) => comparePaths(a.path, b.path))
     .map(({ path, size, sha256 }) => [path, size, sha256])
-  // the same files with a checker that finds everything right would earn trust for nothing
+  // include the checker: one that accepts everything would give free reputation
   const checker = resultCheckerOf(manifest)
   const checking = checker === undefined ? [] : [manifest.determinism, checker]
   const hash = createHash('sha256')
     .update('nightshift/app-class/1\0')
     .update(JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking]))
     .digest('hex')
-  // the name is for people; the hash alone decides
+  // the name is for readability
   return `${manifest.name}:${hash.slice(0, 32)}`
 }

@@ -11,8 +11,8 @@ import { saveRecord } from '../../billing/worker/coordinator-records.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from '../../worker/state.ts'
 
 /**
- * Why this worker takes no new work from a coordinator. It still finishes and reveals what it began. Its owner's may
- * treat it in any way.
+ * Why this worker refuses new work from a coordinator; started work still completes. The owner's coordinators are
+ * exempt.
  */
 export function unfairTo(state: WorkerState, coordinator: string, now: number): Reason | undefined {
   if (!coordinatorPolicy(state, coordinator).enforcesFairness) return undefined
@@ -30,9 +30,8 @@ export function noteDeed(turn: WorkerTurn, coordinator: string, deed: keyof Deed
 }
 
 /**
- * Counts what became of a result against its coordinator, unless it is of a member's job. A member has many ways to
- * have results come to nothing, and a few short ones would end the work for all other users for weeks. The credit that
- * a coordinator gets falls all the same.
+ * Records a fault, except in a member's job: a member can easily waste results, and a few would block all other users
+ * for weeks. The coordinator's credit still falls.
  */
 export function noteFault(
   turn: WorkerTurn,
@@ -49,7 +48,7 @@ export function noteNeverDecided(turn: WorkerTurn, attempt: FinishedAttempt): vo
   else if (attempt.state === 'REVEALED') noteFault(turn, attempt, 'late')
 }
 
-/** With these the coordinator says that it has not heard of the attempt for too long, or does not know it. */
+/** Recall codes meaning that the attempt timed out or is unknown. */
 const UNHEARD: readonly (string | undefined)[] = [
   'LEASE_EXPIRED',
   'LEASE_LOST',
@@ -57,11 +56,11 @@ const UNHEARD: readonly (string | undefined)[] = [
   'RESULT_UNAVAILABLE',
   undefined
 ]
-/** That may be true, or its decision was lost on the way, so it weighs little. */
+/** Weight of a fault that message loss could explain. */
 export const EXCUSED = 0.05
 /**
- * These come of what a user does, the app or another worker: else one could have all workers take an honest coordinator
- * for unfair. What it saw of such results, and never paid, lowers its credit all the same.
+ * Recall codes that a user, app or other worker can trigger, and so must not discredit the coordinator. Unpaid
+ * revealed results still reduce its credit.
  */
 const CAUSED_BY_USERS: readonly (string | undefined)[] = [
   'JOB_ENDED',
@@ -74,9 +73,8 @@ const CAUSED_BY_USERS: readonly (string | undefined)[] = [
 ]
 
 /**
- * The coordinator recalls an attempt without having decided it. That is late when it has seen the result, or knows that
- * there is one.
- * @param code its reason; undefined when it only says that it does not know the attempt
+ * Records a recall as late if the coordinator knew of the result.
+ * @param code the reason; undefined if it just reports the attempt as unknown
  */
 export function noteRecall(turn: WorkerTurn, attempt: WorkerAttempt, code: string | undefined): void {
   const { state } = attempt
@@ -89,31 +87,31 @@ export function noteRecall(turn: WorkerTurn, attempt: WorkerAttempt, code: strin
   else noteFault(turn, attempt, 'late', weight)
 }
 
-/** A result that was shown without being asked for may have been lost on the way. */
+/** True if message loss could explain the recall, as with an unacknowledged immediate reveal. */
 function mayBeUnheard(turn: WorkerTurn, attempt: FinishedAttempt, code: string | undefined): boolean {
   if (code === 'LEASE_EXPIRED') return !wasRenewed(turn, attempt)
   return UNHEARD.includes(code) || !attempt.acknowledged
 }
 
-/** True while the coordinator's own answer to a heartbeat that named the attempt rules out that its lease has ended. */
+/** True while an acknowledged heartbeat proves that the lease has not expired. */
 function wasRenewed({ state, now }: WorkerTurn, { coordinator, leasedAtMs }: FinishedAttempt): boolean {
   const answered = state.coordinators.get(coordinator)?.answeredHeartbeat
   return answered !== undefined && leasedAtMs < answered.sentAtMs && now < answered.sentAtMs + answered.ttlMs
 }
 
 /**
- * The coordinator answered a heartbeat, so it renewed the leases when it got it: after that heartbeat was sent. Later
- * ones may have been lost.
+ * Records a heartbeat acknowledgement: the leases were renewed no earlier than its send time. Later heartbeats may
+ * have been lost.
  */
 export function noteRenewal(turn: WorkerTurn, view: CoordinatorView, { sentAtMs, ttlMs }: HeartbeatAck): void {
   if (sentAtMs > turn.now || sentAtMs < (view.answeredHeartbeat?.sentAtMs ?? 0)) return
   view.answeredHeartbeat = { sentAtMs, ttlMs }
 }
 
-/** Results that all batches of which a draw is due may have together: one result can be in any number of them. */
+/** Maximum results across batches awaiting a draw. One result can be in any number of batches. */
 const MOST_DUE_RESULTS = 65_536
 
-/** A draw that was not shown by then never will be. */
+/** Deadline for disclosing a draw. */
 const DRAW_DUE_MS = 24 * 3600 * 1000
 
 /** Remembers a batch that is about to be revealed, so that its draw can be checked. */
@@ -140,10 +138,7 @@ export function expectDraw(
   }
 }
 
-/**
- * The coordinator shows what it audited of a batch. Its lots, which the leases fixed, and this worker's commitments
- * must have drawn exactly that.
- */
+/** Verifies a disclosed draw against the secret hashes in the leases and this worker's commitments. */
 export function onDraw(turn: WorkerTurn, coordinator: string, { merkleRoot, lots, drawn, jobId }: Draw): void {
   const key = drawKey(coordinator, merkleRoot)
   const due = turn.state.dueDraws.get(key)
