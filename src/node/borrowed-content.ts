@@ -15,16 +15,13 @@ const READ_BYTES = 1024 * 1024
 
 interface Options {
   readonly store: Store
-  /** the folder `lent` */
+  /** the `lent` directory */
   readonly dir: string
-  /** told when content cannot be had any more: its file was changed or removed before it was copied */
+  /** called when a borrowed file was changed or removed before it was copied */
   readonly onLost: (sha256: string, error: NightshiftError) => void
 }
 
-/**
- * A store that also has content which is still in files of its owner. It is read there until it is copied, and the copy
- * is checked by its hash.
- */
+/** A blob store that also serves content in place from its owner's files, until it is copied and verified by hash. */
 export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   readonly adopt: OpenBlobStore['adopt']
   readonly put: OpenBlobStore['put']
@@ -32,7 +29,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   readonly #blobs: OpenBlobStore
   readonly #options: Options
   readonly #borrowed = new Map<string, Borrowed>()
-  /** the borrowed parts of each content */
+  /** borrowed parts, by parent blob */
   readonly #partsOf = new Map<string, Set<string>>()
   readonly #copies = new Map<string, Promise<void>>()
   readonly #closing = new AbortController()
@@ -83,7 +80,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
         yield bytes
       }
     } catch (error) {
-      // the file goes as soon as it is copied, whoever still reads it
+      // the borrowed file is unlinked once copied, even during a read
       if (this.#borrowed.has(sha256) || !(await this.#blobs.has(sha256))) throw error
       yield* this.#blobs.open(sha256, { ...range, start })
     }
@@ -119,7 +116,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       const content = await this.#blobs.content(sha256)
       return 'hostPath' in content ? content.hostPath : undefined
     }
-    // under its hash a lent file goes as soon as any job has it copied
+    // a file keyed by its hash is unlinked as soon as any job copies it
     if (!('name' in file) || !hasProvisionalKey({ sha256 })) return undefined
     await this.#checkUnchanged(file)
     return join(this.#options.dir, file.name)
@@ -146,17 +143,20 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     await this.#blobs.delete(sha256)
   }
 
-  /** Ends all copying; it goes on at the next start. The store below stays open. */
+  /** Aborts all copies; they resume on restart. The underlying store stays open. */
   async close(): Promise<void> {
     this.#closing.abort(new NightshiftError('NS_E_ABORTED', 'the coordinator is shutting down'))
     await this.#copying
     await Promise.allSettled(this.#copies.values())
   }
 
-  /** A part that outlasted its whole would count as here for good, and fail each job of any user that has its bytes. */
+  /**
+   * Copies or drops a blob's parts. An orphaned part would appear present forever and fail any job with the same
+   * bytes.
+   */
   async #endParts(of: string, isNeeded: (part: string) => boolean): Promise<void> {
     const left = (): readonly string[] => [...(this.#partsOf.get(of) ?? [])]
-    // more may come into use meanwhile
+    // more parts may become needed while copying
     for (let needed = left().filter(isNeeded); needed.length > 0; needed = left().filter(isNeeded))
       for (const part of needed)
         await this.copy(part).catch(async () => {
@@ -166,10 +166,10 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     await Promise.all(left().map(async part => await this.#giveUp(part)))
   }
 
-  /** A copy that has begun ends first: else it would come after the deletion, and stay for good. */
+  /** Waits for a copy in progress, which would otherwise land after the deletion and leak. */
   async #giveUp(sha256: string): Promise<void> {
     const copy = this.#copies.get(sha256)
-    // without one no time may pass, in which it could come into use
+    // do not yield unnecessarily: the blob could come into use
     if (copy !== undefined) await copy.catch(() => undefined)
     await this.#forget(sha256)
   }
@@ -177,9 +177,9 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   async #copyAll(): Promise<void> {
     for (const [sha256, borrowed] of this.#borrowed) {
       if (this.#closing.signal.aborted) return
-      // a file that was lent is needed whole by few, who ask for it
+      // whole files are rarely needed, so they are copied on demand
       if ('name' in borrowed) continue
-      // `onLost` was told
+      // already reported through `onLost`
       await this.copy(sha256).catch(() => undefined)
     }
   }
@@ -195,7 +195,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
         })
     } catch (error) {
       this.#closing.signal.throwIfAborted()
-      // its job has ended meanwhile
+      // its job has ended
       if (!this.#borrowed.has(sha256)) return
       const lost = this.#lost(borrowed, error)
       this.#options.onLost(sha256, lost)
@@ -208,7 +208,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     for (const part of parts) yield* this.open(of, part)
   }
 
-  /** @throws NS_E_INPUT_UNREADABLE when the file is not, or no longer, as it was lent */
+  /** @throws NS_E_INPUT_UNREADABLE if the file has changed since it was lent */
   async *#read(file: LentFile, { start = 0, end = file.size }: ByteRange = {}): AsyncGenerator<Uint8Array> {
     await this.#checkUnchanged(file)
     const last = Math.min(end, file.size)
@@ -222,11 +222,11 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     if (problem !== undefined) throw new NightshiftError('NS_E_INPUT_UNREADABLE', problem, { remedy: RUN_AGAIN })
   }
 
-  /** What happened to a file since it was lent, in words. */
+  /** Describes how a file has changed since it was lent, if at all. */
   async #changeOf({ name, size, path, changed }: LentFile): Promise<string | undefined> {
     const place = join(this.#options.dir, name)
     try {
-      // in /tmp they can make a file of the same name, size and time once its owner has removed it
+      // in /tmp, another user can recreate a deleted file with the same name, size and mtime
       if (tracePath(place).entries.some(entry => hasOtherOwner(entry.info)))
         return `${path} can be changed by another user now`
       await access(place, constants.R_OK)
@@ -234,12 +234,12 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       if (now.isFile() && now.size === BigInt(size) && String(now.mtimeNs) === changed) return undefined
       return `${path} was changed before this coordinator had read all of it`
     } catch (error) {
-      // any user can ask, and the whole message names the data folder
+      // truncated: the full message would disclose the data directory to any user
       return `${path} cannot be read any more: ${errorMessage(error).split(',', 1).join()}`
     }
   }
 
-  /** A hash that is wrong now means that the file was changed, whatever its time says. */
+  /** A hash mismatch means that the file changed, regardless of its mtime. */
   #lost(borrowed: Borrowed, error: unknown): NightshiftError {
     if (error instanceof NightshiftError && error.code !== 'NS_E_BLOB_CORRUPT') return error
     const source = 'name' in borrowed ? borrowed : this.#borrowed.get(borrowed.of)

@@ -64,11 +64,10 @@ import { SelfTests } from './self-tests.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 
 const TICK_MS = 250
-/** The disk is looked at this often, milliseconds. */
 const DISK_MS = 2000
-/** So often it asks whether peers have named a new address that may be the router's, milliseconds. */
+/** How often peer-observed addresses are checked for a new public address of the router. */
 const ROUTERS_MS = 2000
-/** Steps of a start, as the log has them. */
+/** Log messages for the startup stages. */
 export const STARTED = {
   store: 'database and mirror agree',
   ledger: 'ledger and jobs are read',
@@ -77,7 +76,7 @@ export const STARTED = {
 const DAY_MS = 86_400_000
 const DEFAULT_BUDGET = '100'
 const DEFAULT_OPENING = '1000'
-/** What a block may use of this machine's memory. */
+/** Fraction of this machine's memory that a block may use. */
 const MEMORY_SHARE = 0.9
 
 export interface CoordinatorOptions {
@@ -87,29 +86,29 @@ export interface CoordinatorOptions {
   readonly mdns: boolean
   readonly profile: 'local' | 'open'
   readonly reach?: ReachOptions
-  /** ByteChips the user starts with, issued once per data folder; default 1000 */
+  /** the user's initial ByteChips, issued once per data directory; default 1000 */
   readonly openingBalance?: string
-  /** peers whose single result counts */
+  /** peers whose results are accepted without verification */
   readonly trusted: readonly string[]
-  /** own machines for as long as this start lasts, beside those that the owner has added */
+  /** additional own workers; not persisted */
   readonly own?: readonly string[]
-  /** how this coordinator belongs to the machines of its owner; default: it works with all that come */
+  /** membership in the owner's cluster; default: accept any worker */
   readonly ownCluster?: OwnCluster
-  /** nodes of its owner on this machine; default: none */
+  /** the owner's other nodes on this machine; default: none */
   readonly beside?: readonly Beside[]
-  /** jobs and their output are removed so long after their end; 0, the default, keeps them */
+  /** retention of finished jobs and their output; default 0 (forever) */
   readonly keepJobsDays?: number
   /**
-   * records what the workers' receipts say beyond this ledger, and counts this start after every other; default false
+   * takeover: books workers' receipts missing from this ledger and supersedes all earlier incarnations; default false
    */
   readonly adoptReceipts?: boolean
   /** default: none */
   readonly containers?: ContainerOptions
-  /** run apps here, to check results, although this machine cannot isolate them; default false */
+  /** run apps locally for verification even without a sandbox; default false */
   readonly allowProcessIsolation?: boolean
   /** the same for the owner's jobs only; default false */
   readonly unsandboxedForOwner?: boolean
-  /** users' data may come from addresses inside this coordinator's own network; default false */
+  /** allow data sources at private addresses (disables the SSRF guard); default false */
   readonly allowInnerSources?: boolean
   /** for test clusters */
   readonly onTurn?: TurnHook
@@ -120,15 +119,15 @@ interface CoordinatorNode {
   readonly peerId: string
   readonly addresses: readonly string[]
   readonly service: Service
-  /** Resolves only when the node can no longer serve, with the reason. */
+  /** Resolves with the cause of a fatal error. */
   readonly failed: Promise<Error>
   readonly close: () => Promise<void>
 }
 
 /**
  * Builds and starts a coordinator, without its API.
- * @throws NS_E_DATA_LOCKED when another node uses the data folder
- * @throws NS_E_DATA_CORRUPT when its database or its ledger does not verify, with what to do
+ * @throws NS_E_DATA_LOCKED if another node uses the data directory
+ * @throws NS_E_DATA_CORRUPT if the database or ledger fails verification
  */
 export async function startCoordinator(options: CoordinatorOptions, extend?: LoadExtension): Promise<CoordinatorNode> {
   const { dataDir, log } = options
@@ -138,7 +137,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     await claimDataFolder(dataDir)
     const identity = await loadIdentity(dataDir)
     holdPrograms()
-    // tried while the ledger is read back; a failure is thrown where it is awaited
+    // probe the machine while the ledger loads; a failure surfaces at the await below
     const giveUp = new AbortController()
     const selfTests = new SelfTests()
     const machine = tryMachine(options, selfTests, giveUp.signal)
@@ -172,7 +171,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       defaultBudget: parseByc(DEFAULT_BUDGET),
       leaseTtlMs: LEASE_TTL_MS,
       keepJobsMs: (options.keepJobsDays ?? 0) * DAY_MS,
-      // both are known, and put in, before the first event
+      // both are filled in before the first event
       platforms: [] as readonly string[],
       numericClass: '',
       adoptReceipts: options.adoptReceipts === true
@@ -249,7 +248,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const secrets: CoordinatorIo['secrets'] = async (user, ids) => await parts.secrets.variables(user, ids)
     const archive = await openJournalArchive(archiveFolders(dataDir), message => log.warn({}, message))
     const ready: { service?: Service } = {}
-    // peers may connect from here on: nothing is awaited before the loop is there to take their events
+    // peers can connect from here on, so do not await anything until the event loop exists
     const transport = opened.add(
       'network',
       await openTransport({
@@ -396,7 +395,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
   }
 }
 
-/** What this machine is, and the sandboxes that have worked on it. */
+/** Detects the hardware and opens the sandboxes that pass their self-test. */
 async function tryMachine(
   { dataDir, allowProcessIsolation, unsandboxedForOwner, log }: CoordinatorOptions,
   { record: onSelfTest }: SelfTests,

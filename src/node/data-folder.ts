@@ -12,14 +12,14 @@ import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 
-/** Where in its data folder a node keeps its database, and the second copy of it. */
+/** Paths of a node's database and its mirror. */
 export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
 }
 
 /**
- * To be called before a node starts.
- * @throws as `privateFolder`, and NS_E_PATH_UNSAFE where a folder in it is a link to one that others can change
+ * Call before starting a node.
+ * @throws as `privateFolder`, and NS_E_PATH_UNSAFE if a subdirectory is a symlink to one that other users can modify
  */
 export async function claimDataFolder(dataDir: string): Promise<void> {
   await requireKnownFormat(dataDir)
@@ -32,8 +32,8 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
 }
 
 /**
- * To be called before a command opens the data of a node, which may have come in the archive of a stranger: even to be
- * read, a database writes to where links in it lead, and to devices that root has unpacked there.
+ * Call before a command opens a node's data, which may come from an untrusted archive. Even opening a database for
+ * reading writes through symlinks, and to device files unpacked by root.
  * @throws NS_E_PATH_UNSAFE for those, and as `checkOwnFolder`
  */
 export async function checkDataFolder(dataDir: string): Promise<void> {
@@ -45,15 +45,15 @@ export async function checkDataFolder(dataDir: string): Promise<void> {
       await checkLinks(join(dataDir, name))
 }
 
-/** How the names in a database, a mirror and an archive begin. */
+/** File name prefixes expected in a database, mirror or archive. */
 const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
 
-/** The folder itself may be a link, as to a second disk, where nothing else is there. */
+/** The directory itself may be a symlink (e.g. to a second disk) if its target holds only store files. */
 async function checkLinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
   if (isLinked) {
     await checkStateDirectory(dir)
-    // as a node does: the closed data folder does not hide what is written there
+    // same umask as a node: the data directory's permissions do not protect the symlink's target
     process.umask(0o077)
   }
   const entries = await readdir(dir, { withFileTypes: true }).catch(() => [])
@@ -65,16 +65,16 @@ async function checkLinks(dir: string): Promise<void> {
       throw new NightshiftError(
         'NS_E_PATH_UNSAFE',
         isPlain
-          ? `${dir} is a link to a folder with other files, such as ${path}`
-          : `${path} is a link, pipe or device`,
-        { remedy: 'put what it leads to in its place, if you mean it' }
+          ? `${dir} is a symlink to a directory with unrelated files, such as ${path}`
+          : `${path} is a symlink, pipe or device`,
+        { remedy: 'if this is intended, replace it with its target' }
       )
   }
 }
 
 /**
- * What a node must not lose: its durable store, with snapshots it signs itself. An older format is migrated.
- * @throws NS_E_DATA_LOCKED, or NS_E_DATA_CORRUPT when it is damaged, with what to do
+ * Opens the node's durable store, with signed snapshots, and migrates older formats.
+ * @throws NS_E_DATA_LOCKED or NS_E_DATA_CORRUPT
  */
 export async function openNodeStore(
   dataDir: string,
@@ -100,7 +100,7 @@ export async function openNodeStore(
   }
 }
 
-/** The content of a node. The signal ends writes that wait for disk space or files. */
+/** Opens the node's blob store. `signal` aborts writes waiting for disk space or file descriptors. */
 export async function openNodeBlobs(
   dataDir: string,
   log: Logger,
@@ -110,27 +110,27 @@ export async function openNodeBlobs(
 }
 
 /**
- * A coordinator deletes what its database does not name. With a new one, as where the disk of the old one is not
- * mounted, that would be the output of all jobs.
- * @throws NS_E_DATA_CORRUPT where no coordinator has started with this database, and there is content
+ * A coordinator deletes unreferenced blobs, so starting with a fresh database (e.g. its disk is not mounted) would
+ * delete every job's output.
+ * @throws NS_E_DATA_CORRUPT if there are blobs but no coordinator has used this database
  */
 export async function requireOwnContent(store: Store, blobs: OpenBlobStore, dataDir: string): Promise<void> {
   if ((await INCARNATION.get(store)) !== undefined || (await isEmpty(blobs.hashes()))) return
-  throw new NightshiftError('NS_E_DATA_CORRUPT', `${dataDir} has content, but no database of a coordinator`, {
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${dataDir} has content, but no coordinator database`, {
     remedy:
-      'check that it is not the folder of a worker, and put its folders "state" and "mirror" back; ' +
+      'check that it does not belong to a worker, and restore its "state" and "mirror" directories; ' +
       'if they are lost, move "blobs" out of it'
   })
 }
 
 /**
- * A worker deletes all content that it does not need itself.
- * @throws NS_E_USAGE where the database has jobs or blocks
+ * A worker would garbage-collect a coordinator's blobs.
+ * @throws NS_E_USAGE if the database has jobs or blocks
  */
 export async function requireNoCoordinator(store: Store, dataDir: string): Promise<void> {
   if ((await isEmpty(JOBS.entries(store))) && (await isEmpty(BLOCKS.entries(store)))) return
-  throw new NightshiftError('NS_E_USAGE', `${dataDir} is the data folder of a coordinator`, {
-    remedy: 'give the worker one of its own with --data'
+  throw new NightshiftError('NS_E_USAGE', `${dataDir} is a coordinator's data directory`, {
+    remedy: 'give the worker its own directory with --data'
   })
 }
 
@@ -139,7 +139,7 @@ async function isEmpty(items: AsyncIterable<unknown>): Promise<boolean> {
   return true
 }
 
-/** The same store, which also tells when something is read from it that is not what was written. */
+/** Wraps a store to report corruption detected on reads. */
 export function tellingOfDamage(store: Store, tell: (error: NightshiftError) => void): Store {
   const told = (error: unknown): unknown => {
     if (error instanceof NightshiftError && error.code === 'NS_E_DATA_CORRUPT') tell(error)
@@ -162,14 +162,17 @@ export function tellingOfDamage(store: Store, tell: (error: NightshiftError) => 
   }
 }
 
-/** A ledger that is wrong in a whole database is as wrong in its mirror: a repair would bring it back as it is. */
+/**
+ * Replaces the remedy of a ledger error. If the database is intact, the mirror has the same invalid ledger, so repair
+ * cannot help.
+ */
 export function wrongLedger(error: unknown, dataDir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
     remedy:
-      `"nightshift ledger verify --data ${dataDir}" says what is whole. ` +
-      'A repair would not help, because the mirror has the same ledger: keep this folder, ' +
-      'put a backup in its place and start with --adopt-receipts, which books what workers hold receipts for',
+      `"nightshift ledger verify --data ${dataDir}" shows what is intact. ` +
+      'A repair would not help, because the mirror has the same ledger: keep this directory, ' +
+      'restore a backup and start with --adopt-receipts, which books what workers hold receipts for',
     cause: error
   })
 }

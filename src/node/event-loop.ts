@@ -3,25 +3,25 @@ import { LIMITS } from '../model/limits.ts'
 import type { Store, Write } from '../model/services.ts'
 import type { Logger } from '../util/logger.ts'
 
-/** Events taken into one turn, and so into one synced batch, at most. */
+/** Maximum events per turn, and so per synced batch. */
 const TURN_EVENTS = 512
 /**
- * A turn that has so many events takes no more after this time, milliseconds: everything else that the node does waits
- * for it. A write for only a few would cost more than it gains.
+ * A turn stops taking events once both thresholds are reached, because it blocks the rest of the node. The event
+ * minimum amortizes the write.
  */
 const LONG_TURN = { events: 32, ms: 8 }
-/** Beyond so many events that wait, nothing more is read from peers until they were taken. */
+/** Backpressure threshold: reading from peers pauses above this many queued events. */
 const MOST_WAITING = LIMITS.queuedEvents
-/** The same for the frames that they came in, bytes: a single message can take megabytes. */
+/** The same threshold in frame bytes, since one message can be megabytes. */
 const MOST_WAITING_BYTES = LIMITS.queuedFrameBytes
 
-/** A write that takes longer waits for disk space or files, which may be for days. Milliseconds. */
+/** A slower write is assumed to be waiting for disk space or file descriptors, possibly for days. */
 const HELD_UP_MS = 10_000
 
-/** A turn is decided in memory, then written to disk; only then its messages are sent. */
+/** A turn is decided in memory, then written to disk, and only then are its messages sent. */
 type TurnPhase = 'decided' | 'written' | 'sent'
 
-/** Lets a test cluster break a node after any phase of a turn: it may throw, or end the process. */
+/** Fault injection hook, called after each phase of a turn. May throw or exit the process. */
 export type TurnHook = (
   events: readonly { readonly kind: string; readonly message?: object }[],
   turn: {
@@ -31,16 +31,13 @@ export type TurnHook = (
   phase: TurnPhase
 ) => void
 
-/** What a deterministic core gives the loop: one turn object per moment, filled by events. */
+/** The deterministic core that the loop drives. */
 interface LoopCore<E, T extends { writes: () => Write[] }> {
   readonly begin: (now: number) => T
-  /**
-   * Throws only to refuse a request; then the turn is as if the event never came. NS_E_LEDGER of an event that is no
-   * request is fatal.
-   */
+  /** Throws only to reject a request, leaving the turn unchanged. NS_E_LEDGER from any other event is fatal. */
   readonly handle: (turn: T, event: E) => void
   readonly finish: (turn: T) => void
-  /** Carries out messages and effects, after the turn's writes are on disk. Must not throw. */
+  /** Sends messages and runs effects once the turn's writes are durable. Must not throw. */
   readonly runEffects: (turn: T) => void | Promise<void>
   /** see `TurnHook` */
   readonly onTurn?: (events: readonly E[], turn: T, phase: TurnPhase) => void
@@ -49,13 +46,13 @@ interface LoopCore<E, T extends { writes: () => Write[] }> {
 interface Queued<E> {
   readonly event: E
   readonly done?: { readonly resolve: () => void; readonly reject: (error: Error) => void }
-  /** told when it leaves the queue */
+  /** called when the event is dequeued */
   readonly waiting: (() => void)[]
 }
 
 /**
- * Takes events in order and lets the core decide. It writes the decisions of a turn in one synced batch, and only then
- * sends messages. Events that come while a batch is being written share the next turn.
+ * Feeds events to the core in order, writes each turn in one synced batch, then sends its messages. Events that arrive
+ * during a write share the next turn (group commit).
  */
 export class EventLoop<E, T extends { writes: () => Write[] }> {
   readonly #core: LoopCore<E, T>
@@ -84,24 +81,24 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     this.#onFatal = options.onFatal
   }
 
-  /** Hands an event in; a refusal is logged. */
+  /** Enqueues an event. A rejection is only logged. */
   post(event: E): void {
     if (this.#closed !== undefined) return
     this.#queue.push({ event, waiting: [] })
     this.#wake()
   }
 
-  /** Whether a write waits for long, so that no event is taken. */
+  /** Whether a stalled write is blocking the loop. */
   get isHeldUp(): boolean {
     return performance.now() - this.#writingSince >= HELD_UP_MS
   }
 
-  /** Hands in an event that comes again and again, but not while a write is held up: they would fill the memory. */
+  /** Enqueues a periodic event. Dropped while a write is stalled, to bound memory. */
   remind(event: E): void {
     if (!this.isHeldUp) this.post(event)
   }
 
-  /** Hands a request in; resolves when what it decided is on disk, rejects when it was refused. */
+  /** Enqueues a request. Resolves once its outcome is durable; rejects if it is refused. */
   async request(event: E): Promise<void> {
     await new Promise<void>((resolve, reject) => {
       if (this.#closed !== undefined) {
@@ -114,9 +111,9 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   }
 
   /**
-   * Resolves at once while few events wait, else when those that wait now have been taken. To be awaited before more is
-   * read from a peer: one that sends faster than events are taken would fill the memory, and keep all others waiting.
-   * @param bytes of the frame that the last events came in
+   * Backpressure: await before reading more from a peer, so that a fast sender cannot exhaust memory or starve others.
+   * If the queue is over its limits, resolves once the events now queued are dequeued.
+   * @param bytes size of the frame that carried the latest events
    */
   async room(bytes = 0): Promise<void> {
     const last = this.#queue.at(-1)
@@ -132,7 +129,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     await this.#writing
   }
 
-  /** Resolves when the events that wait now are decided too, and all that is on disk. */
+  /** Resolves once all currently queued events are processed and durable. */
   async caughtUp(): Promise<void> {
     const last = this.#queue.at(-1)
     if (last !== undefined) await new Promise<void>(resolve => last.waiting.push(resolve))
@@ -140,7 +137,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     await this.#writing
   }
 
-  /** Ends the loop for something found outside of a turn: the turn in progress is its last, and the node is told. */
+  /** Stops the loop after the current turn and reports a fatal error detected outside it. */
   fail(error: Error): void {
     if (this.#closed === undefined) this.#fail(error)
   }
@@ -171,7 +168,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
         this.#queue.unshift(...queued)
         throw error
       }
-      // a turn that writes nothing has waited for nothing
+      // yield explicitly: a turn without writes never waits for I/O
       if (this.#queue.length > 0) await new Promise(resolve => setImmediate(resolve))
     }
   }
@@ -211,7 +208,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
       return true
     } catch (error) {
       const refused = asNightshiftError(error)
-      // this event is no command that could be refused: the ledger does not fit the decisions
+      // not a refusable request, so the ledger and the core's state have diverged
       if (done === undefined && refused.code === 'NS_E_LEDGER') throw refused
       if (done === undefined) this.#log.error({ code: refused.code, err: refused }, 'an event was refused')
       else done.reject(refused)
@@ -219,7 +216,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     }
   }
 
-  /** A batch that cannot be written is fatal: no message may tell a decision that a crash would undo. */
+  /** A failed write is fatal: no message may announce a decision that a crash would undo. */
   #fail(error: Error): void {
     this.#closed = error
     this.#refuseAll(error)

@@ -5,9 +5,9 @@ import type { OpenBlobStore } from '../storage/blob-store.ts'
 import type { Beside } from './own-cluster.ts'
 
 /**
- * Fetches content as `fetch` does, except from nodes beside this one: their files get a second name here, so that
- * nothing is copied, encrypted or hashed again. Each node may delete its name, or be gone, at any time. The leases and
- * results that name this content came over the connection with that node, and only this user can write to its folder.
+ * Wraps `fetch` to hard-link blobs from colocated nodes, which skips copying, encryption and hashing. Either node may
+ * delete its link or exit at any time. This is safe because the blob references came over that node's connection and
+ * only this user can write to its directory.
  */
 export function fetchBeside(
   fetch: Transport['fetch'],
@@ -24,8 +24,8 @@ export function fetchBeside(
 }
 
 /**
- * A coordinator copies the input of a job while its first chunks run already. When it sends the first piece of a chunk,
- * it has the chunk as a file, and the rest need not be sent.
+ * Retries the hard link after the first piece arrives. A coordinator copies input lazily, but has the chunk as a file
+ * by the time it starts sending.
  */
 function adoptingLate(blobs: OpenBlobStore, folder: string, ref: BlobRef): Pick<BlobStore, 'has' | 'put'> {
   return {
@@ -43,7 +43,7 @@ function adoptingLate(blobs: OpenBlobStore, folder: string, ref: BlobRef): Pick<
           options
         )
       } finally {
-        // else a transfer that was given up would keep its stream for good, and a peer has only a few
+        // an abandoned transfer would otherwise leak one of the peer's few streams
         await pieces.return?.()
       }
     }

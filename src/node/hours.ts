@@ -8,13 +8,13 @@ const GROUPS: Readonly<Record<string, readonly Weekday[]>> = {
   weekend: WEEKDAYS.slice(5),
   weekends: WEEKDAYS.slice(5)
 }
-/** Words that make a sentence of it and change nothing. */
+/** Filler words, which are ignored. */
 const FILLERS = /\b(every|each|day|night|daily|nights|days|at|from|on|and|between|the|o'clock)\b|,/g
 const HOURS = /(\d{1,2})(?::(\d{2}))?\s*(?:-|–|to|until|till)\s*(\d{1,2})(?::(\d{2}))?/
 const EXAMPLES = '"22:00-06:00", "every night from 22 to 6" or "weekdays 19-7; weekends 0-24"'
 
 /**
- * Reads a schedule as people write it: hours, with days in front where it is not every day, and `;` between several.
+ * Parses a natural-language schedule: `;`-separated time ranges, each optionally preceded by days.
  * @throws NS_E_CONFIG with examples
  */
 export function parseSchedule(text: string): OwnerRules['schedule'] {
@@ -38,7 +38,7 @@ function daysOf(words: string, text: string): readonly Weekday[] {
     if (name in GROUPS) return GROUPS[name] ?? []
     if (first === undefined || (name.includes('-') && last === undefined)) throw unclear(text)
     const [start, end] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last ?? first)]
-    // "sat-mon" goes over the end of the week
+    // "sat-mon" wraps around the week
     return end >= start ? WEEKDAYS.slice(start, end + 1) : [...WEEKDAYS.slice(start), ...WEEKDAYS.slice(0, end + 1)]
   })
 }

@@ -19,7 +19,7 @@ import { checkMirror, mirroredValues } from '../storage/mirror-files.ts'
 import { checkDatabase } from '../storage/repair.ts'
 import { givenLines, givenText } from '../fs/read-text.ts'
 
-/** Checks signatures of any peer, without an identity of its own. */
+/** Verifies any peer's signature; needs no identity. */
 const VERIFIER = { verify: verifySignature }
 
 export interface LedgerFindings {
@@ -44,17 +44,17 @@ export async function checkNodeData(folder: string) {
   const hasMirror = existsSync(join(folder, 'mirror'))
   if (!hasMirror && !existsSync(join(folder, 'state')))
     throw new NightshiftError('NS_E_CONFIG', `there is no node's data in ${folder}`, {
-      remedy: 'name its folder with --data'
+      remedy: 'specify its data directory with --data'
     })
   if (!hasMirror)
     throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no mirror to check it with`, {
       remedy: 'start the node: it makes a new mirror from its database'
     })
   await checkDataFolder(folder)
-  // else a new one would be made, and all that the node has signed would look damaged
+  // otherwise a new key would be generated and every signature would look invalid
   if (!existsSync(join(folder, 'identity.key')))
     throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no identity.key to check it with`, {
-      remedy: 'put that of the node back there'
+      remedy: 'restore the identity.key of this node'
     })
   const { dir, mirrorDir } = storeFolders(folder)
   const database = await checkDatabase(dir)
@@ -92,8 +92,8 @@ export function ledgerFileLines(file: string): AsyncIterable<string> {
 }
 
 /**
- * A coordinator counts its starts before anything else, a worker does not. An unreadable mirror is reported as damaged
- * either way.
+ * Only a coordinator stores an incarnation, as its first write. An unreadable mirror is reported as corrupt either
+ * way.
  */
 async function isWorkerData(mirrorDir: string): Promise<boolean> {
   const lacks = async (key: string) => (await mirroredValues(mirrorDir, key).catch(() => undefined))?.size === 0
@@ -107,10 +107,7 @@ async function checkCoordinatorLedger(folder: string, peerId: string): Promise<L
   return { ahead, archive, journal }
 }
 
-/**
- * Checks the archive and the mirrored part of the journal as one chain from the first entry on. The balances that
- * follow from it must be those stored.
- */
+/** Verifies the archived and mirrored journal as one chain, and that replaying it yields the stored balances. */
 async function checkStoredJournal(
   folder: string,
   peerId: string
@@ -123,7 +120,7 @@ async function checkStoredJournal(
       throw new Error(`its last entry is ${journal.head.seq}, the head is entry ${ledger.head.seq}`)
     const computed = balancesHash(journal.accounts.values(), journal.holds.values())
     if (computed !== balancesHash(ledger.accounts(), ledger.holds()))
-      throw new Error('the balances stored are not those that its entries add up to')
+      throw new Error('the stored balances do not match its entries')
     for (const peer of journal.signers)
       if (peer !== peerId) throw new Error(`one of its checkpoints is signed by ${peer}`)
     return figuresOf(journal)
@@ -142,7 +139,7 @@ interface ReceiptAhead {
   readonly receipted: string
 }
 
-/** Receipts of this coordinator that workers have shown and its ledger does not contain. */
+/** This coordinator's receipts that workers have presented but that are missing from its ledger. */
 async function receiptsAhead(mirrorDir: string): Promise<readonly ReceiptAhead[]> {
   const values = await mirroredValues(mirrorDir, UNKNOWN_RECEIPTS.key('')).catch(() => new Map<string, string>())
   const ahead: ReceiptAhead[] = []
@@ -153,7 +150,7 @@ async function receiptsAhead(mirrorDir: string): Promise<readonly ReceiptAhead[]
   return ahead
 }
 
-/** Checks every receipt that a worker keeps, with its coordinator's signature. */
+/** Verifies the coordinator's signature on each receipt a worker stores. */
 async function checkWorkerReceipts(mirrorDir: string, self: string): Promise<ReceiptFindings> {
   try {
     const records = await loadRecords(self, VERIFIER, await mirroredRecords(mirrorDir))

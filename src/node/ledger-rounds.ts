@@ -3,10 +3,10 @@ import { LedgerKeeper } from '../coordinator/io/ledger-keeper.ts'
 import { asNightshiftError } from '../model/errors.ts'
 import type { Logger } from '../util/logger.ts'
 
-/** Time between two rounds when nothing asks for one, milliseconds. */
+/** Interval between scheduled rounds. */
 const ROUND_MS = 60_000
 
-/** Checks the ledger of a running coordinator and archives its journal, again and again. */
+/** Periodically verifies a running coordinator's ledger and archives its journal. */
 export class LedgerRounds {
   readonly #keeper: LedgerKeeper
   readonly #log: Logger
@@ -16,7 +16,7 @@ export class LedgerRounds {
   #running: Promise<void> | undefined
   #isAskedAgain = false
 
-  /** @param onWrong called when the ledger is wrong: nothing more may be decided with it */
+  /** @param onInvalid called if the ledger fails verification and must no longer be used */
   constructor(
     ledger: Omit<ConstructorParameters<typeof LedgerKeeper>[0], 'pause'>,
     log: Logger,
@@ -29,7 +29,7 @@ export class LedgerRounds {
     this.start()
   }
 
-  /** Starts a round now, or after the one that runs. */
+  /** Starts a round now, or after the current one. */
   start(): void {
     if (this.#closing.signal.aborted) return
     if (this.#running !== undefined) {
@@ -60,17 +60,17 @@ export class LedgerRounds {
       if (this.#closing.signal.aborted) return
       const error = asNightshiftError(thrown)
       if (error.code !== 'NS_E_LEDGER' && error.code !== 'NS_E_DATA_CORRUPT') {
-        this.#log.warn({ err: error }, 'the journal could not be archived, it is tried again later')
+        this.#log.warn({ err: error }, 'the journal could not be archived; will retry')
         return
       }
-      this.#log.error({ code: error.code, err: error }, 'the ledger is wrong: nothing more is leased or paid')
+      this.#log.error({ code: error.code, err: error }, 'the ledger is invalid: leases and payments have stopped')
       this.#stop()
       this.#onWrong(error)
     }
   }
 }
 
-/** Lets other work run first. */
+/** Yields to the event loop, or sleeps if `ms` is positive. */
 export async function letOthersRun(ms: number): Promise<void> {
   if (ms > 0) await delay(ms)
   else await new Promise<void>(resolve => setImmediate(resolve))

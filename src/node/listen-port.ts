@@ -4,37 +4,34 @@ import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
-/**
- * First ports to try for a coordinator that was given none: for its workers, and for its API. A file of that name in
- * its folder keeps each.
- */
+/** A coordinator's default peer and API ports, keyed by the file in the data directory that persists each. */
 const USUAL_PORTS = { port: 4600, 'api-port': 4700 } as const
 type PortFile = keyof typeof USUAL_PORTS
-/** So many ports are tried from there on. */
+/** Number of consecutive ports to try. */
 const TRIED = 100
 
 interface LastingPort {
   readonly port: number
-  /** the one it had, or would have had */
+  /** the preferred port, if it was in use */
   readonly taken?: number
 }
 
 /**
- * The port at which workers find this coordinator: the same at every start, so that firewalls and workers may count on
- * it. While another program has it, the next free one takes its place, and is kept.
+ * Picks the peer port, stable across restarts so that firewalls and workers can rely on it. If it is in use, the next
+ * free port replaces it permanently.
  */
 export async function lastingPort(dataDir: string): Promise<LastingPort> {
   const ports = await portsToTry(dataDir, 'port')
   for (const port of ports) if (await isFree(port)) return { port, ...takenUnless(ports, port) }
-  throw noneFree('port', 'name one with --listen /ip4/0.0.0.0/tcp/PORT')
+  throw noneFree('port', 'specify one with --listen /ip4/0.0.0.0/tcp/PORT')
 }
 
-/** To be called once the coordinator runs, so that a second one in this folder, which cannot start, changes nothing. */
+/** Call only after startup succeeds, so that a second coordinator failing in the same directory changes nothing. */
 export async function keepPort(dataDir: string, { port }: LastingPort, file: PortFile = 'port'): Promise<void> {
   await replaceFile(join(dataDir, file), String(port))
 }
 
-/** Starts the API at the port that it had before, so that programs may count on it; otherwise as `lastingPort`. */
+/** Starts the API on its previous port, with the same fallback as `lastingPort`. */
 export async function listenOnLastingPort<T>(
   dataDir: string,
   listen: (port: number) => Promise<T>
@@ -49,7 +46,7 @@ export async function listenOnLastingPort<T>(
       if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error
     }
   }
-  throw noneFree('api-port', 'name one with --api-port')
+  throw noneFree('api-port', 'specify one with --api-port')
 }
 
 async function portsToTry(dataDir: string, file: PortFile): Promise<readonly number[]> {

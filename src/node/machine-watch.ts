@@ -13,37 +13,31 @@ import type { Logger } from '../util/logger.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import type { Machine } from '../worker/state.ts'
 
-/** A change of limits or disk is noticed within this time, milliseconds: a handful of small files is read. */
+/** Poll interval for resource limits and disk space. A poll reads a few small files. */
 const LOOK_MS = 30_000
-/**
- * The GPUs themselves are asked at every so many looks, as that takes a process. A driver that comes or goes is noticed
- * at every look.
- */
+/** Querying GPUs spawns a process, so it runs only every Nth poll. Driver changes are detected on every poll. */
 const GPU_LOOKS = 20
-/**
- * A speed that was measured before this is measured again, milliseconds: machines age, and one measurement may have
- * been unlucky.
- */
+/** Older benchmark results are remeasured: machines age, and a run may have been an outlier. */
 const SPEED_AGE_MS = 30 * 86_400_000
 
 interface MachineWatched {
   readonly dataDir: string
-  /** as it was read at the start */
+  /** as read at startup */
   readonly hardware: Hardware
-  /** what the owner said may be lent at most; what the machine has by default */
+  /** the owner's limits; default: the whole machine */
   readonly wanted: { readonly cores?: number; readonly memoryMiB?: number }
-  /** bytes per second as it is measured now; 0: not known */
+  /** current estimate in bytes per second; 0 if unknown */
   readonly bandwidth: () => number
   readonly log: Logger
   readonly post: (machine: Partial<Machine>) => void
-  /** tasks are given others from now on */
+  /** called when the GPUs available to tasks change */
   readonly onGpus: (gpus: readonly Gpu[]) => void
   readonly skipBenchmark?: boolean
   /** default `LOOK_MS` */
   readonly lookMs?: number
 }
 
-/** What may be lent of what there is: never more than the machine, or its container, has. */
+/** Clamps the owner's limits to what the machine or its container has. */
 export function lendable(
   { cores, memoryMiB }: MachineWatched['wanted'],
   hardware: Pick<Hardware, 'cores' | 'memoryMiB'>
@@ -54,7 +48,7 @@ export function lendable(
   }
 }
 
-/** Looks at the machine again and again, so that what is advertised stays true, and keeps what was measured. */
+/** Polls the hardware to keep the offer accurate, and persists measurements. */
 export class MachineWatch {
   readonly #watched: MachineWatched
   readonly #stop = new AbortController()
@@ -70,7 +64,7 @@ export class MachineWatch {
     this.#measured = measured
   }
 
-  /** Tells what was measured at earlier starts, then watches. A speed that is not known is measured meanwhile. */
+  /** Reports cached measurements and starts polling. Benchmarks in the background if needed. */
   static async start(watched: MachineWatched): Promise<MachineWatch> {
     const watch = new MachineWatch(watched, await readMeasured(watched.dataDir))
     watch.#gpuStamp = await gpuStamp()
@@ -98,7 +92,7 @@ export class MachineWatch {
       try {
         await this.#look(look)
       } catch (error) {
-        this.#watched.log.warn({ why: errorMessage(error) }, 'this machine could not be looked at')
+        this.#watched.log.warn({ why: errorMessage(error) }, 'hardware detection failed')
       }
     }
   }
@@ -153,23 +147,23 @@ export class MachineWatch {
     }
   }
 
-  /** One write at a time. What could not be written is measured again after the next start. */
+  /** Writes are serialized. A failed write only means remeasuring after a restart. */
   async #keep(more: Partial<Measured>): Promise<void> {
     this.#measured = { ...this.#measured, ...more }
     this.#writing = this.#writing
       .then(async () => await writeMeasured(this.#watched.dataDir, this.#measured))
       .catch((error: unknown) =>
-        this.#watched.log.warn({ why: errorMessage(error) }, 'what was measured of this machine could not be kept')
+        this.#watched.log.warn({ why: errorMessage(error) }, 'machine measurements could not be saved')
       )
     await this.#writing
   }
 }
 
-/** What was measured of a machine and need not be again at the next start. */
+/** Measurements cached across restarts. */
 interface Measured {
-  /** bytes per second; 0: not known */
+  /** bytes per second; 0 if unknown */
   readonly bandwidth: number
-  /** `key`: what the score is of, see `speedKey`; `at`: milliseconds since the epoch */
+  /** `key`: see `speedKey`; `at`: milliseconds since the epoch */
   readonly speed?: { readonly key: string; readonly score: number; readonly at: number }
 }
 
@@ -177,7 +171,7 @@ export function machineFile(dataDir: string): string {
   return join(dataDir, 'machine.json')
 }
 
-/** A file that cannot be read, or says something else, is as good as none: all of it can be measured again. */
+/** An unreadable or invalid file is treated as absent, since everything can be remeasured. */
 export async function readMeasured(dataDir: string): Promise<Measured> {
   try {
     const { bandwidth, speed } = JSON.parse(await readFile(machineFile(dataDir), 'utf8')) as Partial<Measured>
@@ -198,15 +192,14 @@ function isFigure(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0
 }
 
-/** The numeric class of this machine. */
 export async function ownNumericClass({ arch, cpuModel, gpus }: Hardware): Promise<string> {
   return numericClassOf({ arch, cpu: await readCpuLevel(arch, cpuModel), gpus, interpreters: interpreterVersions() })
 }
 
-/** What was installed is noticed within this time, milliseconds: only the times of some folders are read. */
+/** Poll interval for installed programs. A poll only reads directory mtimes. */
 const TOOLS_LOOK_MS = 3000
 
-/** Tells which programs this machine has, now and whenever that changes. */
+/** Reports the installed programs, initially and on every change. */
 export class ToolsWatch {
   readonly #stop = new AbortController()
   readonly #watching: Promise<void>

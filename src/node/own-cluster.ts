@@ -11,37 +11,34 @@ const FILE = 'own-cluster.json'
 const Text = Type.String({ minLength: 1, maxLength: 4096 })
 const BesideSchema = Type.Object({ peer: Text, dataDir: Text })
 const OwnClusterSchema = Type.Object({
-  /** in the folder of a worker: the coordinator that it belongs to */
+  /** workers only: the coordinator that it joined */
   coordinator: Type.Optional(
     Type.Object({
       peer: Text,
-      /** what its machine is called */
+      /** the coordinator's machine name */
       name: Type.String({ maxLength: 200 }),
       addresses: Type.Array(Text, { maxItems: 64 })
     })
   ),
-  /** in the folder of a worker: the settings that joining replaced, as its owner had written them */
+  /** workers only: the owner's settings that joining replaced */
   before: Type.Optional(Type.Object({ profile: Type.Optional(Text), allow: Type.Array(Text) })),
-  /** in the folder of a coordinator: only machines that joined it get work there */
+  /** coordinators only: restricts work to machines that joined */
   ownOnly: Type.Optional(Type.Boolean()),
-  /** what this machine is called, where that is not its host name */
+  /** machine name; default: the host name */
   name: Type.Optional(Text),
   /** the other node on this machine */
   beside: Type.Optional(BesideSchema)
 })
 
-/** A node on the same machine, of the same user. */
+/** A node run by the same user on the same machine. */
 export type Beside = Static<typeof BesideSchema>
 
-/**
- * What `nightshift up` and `nightshift join` wrote into the folder of a node: which of its owner's machines it works
- * with. So a node that a service or a person starts again there needs no options.
- */
+/** Cluster membership, persisted by `nightshift up` and `nightshift join` so that a restart needs no options. */
 export type OwnCluster = Static<typeof OwnClusterSchema>
 
 /**
- * Undefined for a node that was started in another way.
- * @throws NS_E_DATA_CORRUPT when the file is damaged
+ * Undefined unless the node was set up by `up` or `join`.
+ * @throws NS_E_DATA_CORRUPT
  */
 export async function readOwnCluster(dataDir: string): Promise<OwnCluster | undefined> {
   const file = join(dataDir, FILE)
@@ -54,11 +51,10 @@ export async function readOwnCluster(dataDir: string): Promise<OwnCluster | unde
     const value: unknown = JSON.parse(text)
     if (Value.Check(OwnClusterSchema, value)) return value
   } catch {
-    // the error below says it
+    // reported below
   }
-  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is not what was written`, {
-    remedy:
-      'remove it, then "nightshift up" on the first machine, or "nightshift join CODE" on another, writes it again'
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
+    remedy: 'remove it, then run "nightshift up" on the first machine or "nightshift join CODE" on any other'
   })
 }
 
@@ -66,13 +62,13 @@ export async function writeOwnCluster(dataDir: string, cluster: OwnCluster): Pro
   await replaceFile(join(dataDir, FILE), JSON.stringify(cluster, undefined, 2))
 }
 
-/** The node no longer belongs to a cluster. */
+/** Removes the node's cluster membership and network key. */
 export async function forgetOwnCluster(dataDir: string): Promise<void> {
   await removeFile(join(dataDir, FILE))
   await removeFile(networkKeyFile(dataDir))
 }
 
-/** The key of the private network of these machines. */
+/** Path of the cluster's private network key. */
 export function networkKeyFile(dataDir: string): string {
   return join(dataDir, 'network.key')
 }

@@ -12,7 +12,7 @@ export function settingsFile({ data, config }: SettingsLocation): string {
   return ownerFile(data ?? dataFolder('worker'), { file: config })
 }
 
-/** Writes the owner's settings after `change`. Returns the rules that follow from them. */
+/** Applies `change` to the owner's settings file and returns the resulting rules. */
 export async function changeSettings(
   location: SettingsLocation,
   change: (settings: OwnerSettings) => object
@@ -28,12 +28,12 @@ export function withSetting(
 ): Record<string, unknown> {
   const { [first]: inner, ...others } = settings as Record<string, unknown>
   const next = rest.length === 0 ? value : withSetting(isObject(inner) ? inner : {}, rest, value)
-  // an empty group would contradict other settings as if something in it were set
+  // prune empty groups: validation treats them as set, which can conflict with other settings
   const isGone = next === undefined || (value === undefined && isObject(next) && Object.keys(next).length === 0)
   return isGone ? others : { ...others, [first]: next }
 }
 
-/** Rules by their full names, such as `inUse.cpu`, as text. */
+/** Maps dotted names such as `inUse.cpu` to JSON values. */
 export function flattenRules(rules: object, prefix = ''): ReadonlyMap<string, string> {
   return new Map(
     Object.entries(rules).flatMap(([name, value]: [string, unknown]) =>

@@ -16,35 +16,34 @@ import type { OwnerNews } from '../worker/state.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { readStateFile } from '../fs/read-file.ts'
 
-/** The owner's settings in a worker's data folder. */
+/** In the worker's data directory. */
 const OWNER_FILE = 'owner.json'
-/** A change of the settings or of the machine's use is noticed within this time, milliseconds. */
+/** Poll interval for the settings file and machine usage. */
 const LOOK_MS = 1000
-/** Removing the file brings back the rules of the profile, which its owner must know. */
-const REMOVE_IT = 'correct it, or remove it: then what the profile says is in force'
-/** What changes slowly, or costs more to read, is read at every second, tenth or sixtieth look. */
+const REMOVE_IT = 'correct it, or remove it to restore the defaults of the profile'
+/** Slow-changing or expensive readings are taken only every Nth poll. */
 const LOOKS = { input: 2, battery: 10, disk: 60 } as const
 /**
- * A minute can fill the disk, so it is measured at once when its free space has changed by all that is left of what is
- * lent, and by this part of that at least.
+ * A disk can fill between scans, so rescan as soon as free space changes by more than both the remaining quota and
+ * this fraction of the total quota.
  */
 const DISK_STEP = 1 / 8
 /**
- * While a measuring takes more looks than this, all that the disk has lost since the last one counts as this node's. A
- * stranger can draw it out for minutes by many files and a full line, and fill the disk meanwhile.
+ * Once a scan has run for this many polls, all free space lost since the previous scan is charged to this node. An
+ * untrusted peer could otherwise stall the scan for minutes with many files and heavy traffic while filling the disk.
  */
 const PATIENT_LOOKS = 3
 
 export interface OwnerOptions {
-  /** settings; default `owner.json` in the data folder. It need not exist */
+  /** settings file, which need not exist; default `owner.json` in the data directory */
   readonly file?: string
-  /** what counts where the settings name no profile of their own */
+  /** used if the settings specify no profile */
   readonly profile?: OwnerProfile
-  /** for tests and demonstrations: a JSON file whose fields replace what is seen of the machine */
+  /** for tests and demos: a JSON file whose fields override the observed conditions */
   readonly simulate?: string
 }
 
-/** The owner's settings as they were read once: what they say, of which version of the file. */
+/** The owner's settings and the file version they were read from. */
 interface LoadedSettings {
   readonly options: OwnerOptions
   readonly file: string
@@ -55,19 +54,19 @@ interface LoadedSettings {
 interface Watched {
   readonly dataDir: string
   readonly settings: LoadedSettings
-  /** bytes through this node's sockets and its containers since it started */
+  /** network bytes of this node and its containers since startup */
   readonly traffic: () => number
-  /** room that this node's containers take with their images and results, bytes */
+  /** disk usage of this node's containers, including images and results */
   readonly containersBytes: () => number
-  /** processor time of this node's containers since it started, milliseconds */
+  /** CPU time of this node's containers since startup */
   readonly containersCpuMs: () => number
   readonly log: Logger
   readonly post: (news: OwnerNews) => void
 }
 
 /**
- * The settings as their owner wrote them, followed or not; none where there is no file.
- * @throws NS_E_CONFIG when they are no JSON object
+ * Reads the settings without validating them. Empty if there is no file.
+ * @throws NS_E_CONFIG if the file is not a JSON object
  */
 export async function writtenSettings(file: string): Promise<OwnerSettings> {
   const text = await readStateFile(file).catch((error: unknown) => {
@@ -78,14 +77,14 @@ export async function writtenSettings(file: string): Promise<OwnerSettings> {
     const written: unknown = JSON.parse(text)
     if (typeof written === 'object' && written !== null && !Array.isArray(written)) return written
   } catch {
-    // the error below says it in words
+    // reported below
   }
   throw new NightshiftError('NS_E_CONFIG', `${file} is not a JSON object`, { remedy: REMOVE_IT })
 }
 
 /**
- * The rules that follow from the owner's settings.
- * @throws NS_E_CONFIG when they are malformed or contradict each other
+ * Resolves the owner's settings into rules.
+ * @throws NS_E_CONFIG if they are malformed or conflict
  */
 export async function readOwnerRules(file: string, profile?: OwnerProfile): Promise<OwnerRules> {
   const written = await writtenSettings(file)
@@ -93,18 +92,18 @@ export async function readOwnerRules(file: string, profile?: OwnerProfile): Prom
 }
 
 /**
- * Reads the settings of a worker that starts, once: all that depends on them goes by the same version.
- * @throws NS_E_CONFIG when they cannot be followed: a node does not start on a misunderstanding
+ * Reads the settings once at startup, so that all components see the same version.
+ * @throws NS_E_CONFIG if they are invalid
  */
 export async function readOwnerSettings(dataDir: string, options: OwnerOptions): Promise<LoadedSettings> {
   const file = ownerFile(dataDir, options)
   checkStatePath(file)
-  // in this order: what is written between the two is read again at the first look
+  // stat before reading, so that the first poll picks up a write between the two
   const stamp = await stampOf(file)
   return { options, file, stamp, rules: await readOwnerRules(file, options.profile) }
 }
 
-/** Replaces the settings whole, after checking them, so that a running node never reads half of them. */
+/** Validates the settings and replaces the file atomically, since a running node may be reading it. */
 export async function writeOwnerSettings(file: string, settings: object): Promise<OwnerRules> {
   const rules = rulesOf(settings)
   checkStatePath(file)
@@ -113,14 +112,14 @@ export async function writeOwnerSettings(file: string, settings: object): Promis
   } catch (error) {
     throw new NightshiftError('NS_E_CONFIG', `${file} cannot be written: ${errorMessage(error)}`, {
       remedy:
-        'see that this is the data folder of the worker, that it is writable for this user, and that its disk has room',
+        'check that this is the data directory of the worker, that you can write to it, and that its disk is not full',
       cause: error
     })
   }
   return rules
 }
 
-/** Looks at the owner's settings and at the use of the machine, again and again, and tells what changed. */
+/** Polls the owner's settings and machine usage, and reports changes. */
 export class OwnerWatch {
   readonly #watched: Watched
   readonly #file: string
@@ -134,10 +133,10 @@ export class OwnerWatch {
   #watching: Promise<void> = Promise.resolve()
   #days = 1
   #lentBytes = Infinity
-  /** when the last measuring began */
+  /** at the start of the latest scan */
   #freeBytes = 0
   #beganAtLook = 0
-  /** when the last measuring began that has ended; 0 before the first */
+  /** at the start of the latest completed scan; 0 before the first */
   #countedFreeBytes = 0
 
   private constructor(watched: Watched, traffic: TrafficBook) {
@@ -148,7 +147,7 @@ export class OwnerWatch {
     this.#traffic = traffic
   }
 
-  /** Tells the owner's rules, then watches. */
+  /** Reports the initial rules and starts polling. */
   static async start(watched: Watched): Promise<OwnerWatch> {
     const watch = new OwnerWatch(watched, await TrafficBook.open(watched))
     watch.#tellRules(watched.settings.rules)
@@ -172,23 +171,23 @@ export class OwnerWatch {
         await this.#readAgain()
         await this.#look(look)
       } catch (error) {
-        this.#watched.log.warn({ why: errorMessage(error) }, 'the use of this machine could not be looked at')
+        this.#watched.log.warn({ why: errorMessage(error) }, 'machine usage could not be read')
       }
     }
   }
 
-  /** Settings that cannot be followed change nothing, and are said once. */
+  /** Invalid settings are logged once and ignored. */
   async #readAgain(): Promise<void> {
     const stamp = await stampOf(this.#file)
     if (stamp === this.#stamp) return
     this.#stamp = stamp
     try {
       this.#tellRules(await readOwnerRules(this.#file, this.#watched.settings.options.profile))
-      this.#watched.log.info({ file: this.#file }, "the owner's settings were read again")
+      this.#watched.log.info({ file: this.#file }, "the owner's settings were reloaded")
     } catch (error) {
       this.#watched.log.error(
         { file: this.#file, why: errorMessage(error) },
-        "the owner's new settings cannot be followed: those of before stay"
+        "the owner's new settings are invalid: keeping the previous ones"
       )
     }
   }
@@ -212,7 +211,7 @@ export class OwnerWatch {
       ...this.#cpu.sample(),
       onBattery: look % LOOKS.battery === 0 ? await isOnBattery() : onBattery,
       trafficBytes: this.#traffic.within(this.#days, now),
-      // read last: a measuring may have ended meanwhile
+      // read last: a scan may have finished during the awaits
       diskBytes: this.#seen.diskBytes
     }
     const isLate = this.#measuring !== undefined && look - this.#beganAtLook >= PATIENT_LOOKS
@@ -220,7 +219,7 @@ export class OwnerWatch {
     this.#watched.post({ seen: { ...this.#seen, diskBytes, ...(await this.#simulated()) } })
   }
 
-  /** Walking through all files takes a while; the last figure counts meanwhile. */
+  /** Scans in the background; the previous value applies until it finishes. */
   #measure(free: number, look: number): void {
     if (this.#measuring !== undefined) return
     const { dataDir } = this.#watched
@@ -233,7 +232,7 @@ export class OwnerWatch {
       })
       .catch((error: unknown) => {
         if (!this.#stop.signal.aborted)
-          this.#watched.log.warn({ why: errorMessage(error) }, 'the room this node takes could not be measured')
+          this.#watched.log.warn({ why: errorMessage(error) }, 'disk usage could not be measured')
       })
       .finally(() => {
         this.#measuring = undefined
@@ -252,7 +251,7 @@ export function ownerFile(dataDir: string, { file }: Pick<OwnerOptions, 'file'> 
   return file ?? join(dataDir, OWNER_FILE)
 }
 
-/** Tells one version of a file from another; empty when there is none. */
+/** Fingerprint of a file's version; empty if it does not exist. */
 async function stampOf(file: string): Promise<string> {
   try {
     const { mtimeMs, size, ino } = await stat(file)
@@ -264,12 +263,12 @@ async function stampOf(file: string): Promise<string> {
 }
 
 const DAY_MS = 86_400_000
-/** Days kept; a quota looks back a year at most. */
+/** A traffic quota spans at most a year. */
 const KEPT_DAYS = 366
-/** What was counted is on disk after this long, milliseconds: a crash forgets no more. */
+/** Flush interval, which bounds what a crash can lose. */
 const WRITE_MS = 30_000
 
-/** How many bytes went in and out on which day, over restarts. */
+/** Daily network traffic totals, persisted across restarts. */
 class TrafficBook {
   readonly #file: string
   readonly #days: Map<number, number>
@@ -313,15 +312,15 @@ class TrafficBook {
     await this.#write()
   }
 
-  /** Does not throw: the disk may be full for a while, and all later writes wait for this one. */
+  /** Never throws: the disk may be temporarily full, and later writes are chained to this one. */
   async #write(): Promise<void> {
     await replaceFile(this.#file, JSON.stringify([...this.#days])).catch((error: unknown) =>
-      this.#log.warn({ why: errorMessage(error) }, 'the traffic of this node could not be kept')
+      this.#log.warn({ why: errorMessage(error) }, 'traffic totals could not be saved')
     )
   }
 }
 
-/** A file that cannot be read starts from zero: it holds a figure, not money. */
+/** An unreadable file resets the totals; no money depends on them. */
 function readDays(text: string): [number, number][] {
   try {
     const days: unknown = JSON.parse(text)

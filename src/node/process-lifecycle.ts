@@ -3,17 +3,17 @@ import { pinRuntimes } from '../runtime/sandbox/runtime.ts'
 import { errorMessage } from '../model/errors.ts'
 import { limitInlining } from '../util/v8-flags.ts'
 
-/** Other users of the machine read nothing that this process writes, and no program gets to debug it. */
+/** Makes new files private to this user and disables the inspector signal. */
 export function closeToOthers(): void {
   process.umask(0o077)
-  // without a listener, Node opens its debugger at this signal, to everything that can reach this machine
+  // without a listener, SIGUSR1 opens Node's unauthenticated inspector
   process.on('SIGUSR1', () => undefined)
 }
 
 interface RunningNode {
-  /** resolves when the node cannot go on */
+  /** resolves on a fatal error */
   readonly failed: Promise<Error>
-  /** said when the node is told to stop */
+  /** message printed on a stop signal */
   readonly stopping: string
   readonly say: (text: string) => void
   readonly close: (hurry: AbortSignal) => Promise<void>
@@ -25,7 +25,7 @@ const PIN_RUNTIMES_AFTER_MS = 3000
 /** For the command to print its error and set the exit code. */
 const EXIT_MS = 10
 
-/** Keeps a node running until it is told to stop, or fails. */
+/** Keeps a node running until a stop signal or a fatal error. */
 export async function serveUntilStopped(node: RunningNode): Promise<void> {
   limitInlining()
   const hurry = new AbortController()
@@ -34,9 +34,7 @@ export async function serveUntilStopped(node: RunningNode): Promise<void> {
   setTimeout(() => void pinRuntimes(console.warn).catch(() => undefined), PIN_RUNTIMES_AFTER_MS).unref()
   // sandboxes do not get the signal, and would run on without their limits
   process.on('SIGTSTP', () =>
-    node.say(
-      'the node goes on, as it has to watch its apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker'
-    )
+    node.say('cannot suspend a node that supervises apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')
   )
   const end = await Promise.race([stopSignal(hurry), node.failed])
   if (end === undefined) node.say(node.stopping)
@@ -46,23 +44,23 @@ export async function serveUntilStopped(node: RunningNode): Promise<void> {
   if (end !== undefined) throw end
 }
 
-/** Stray errors that are told of; a stranger who has found one could fill the log. */
+/** Caps logging of uncaught errors, so that a peer who can trigger one cannot flood the log. */
 const MOST_STRAY = 100
 
 /**
- * Libraries throw where nothing can catch it, and a stranger's message can be the cause. That must not end the node.
- * Its state is safe: an error in a turn, or of the database, comes as `failed`.
+ * Libraries throw outside any handler, sometimes on an untrusted peer's message, which must not crash the node. State
+ * stays consistent: errors in a turn or the database arrive through `failed`.
  */
 function outliveStrayErrors(node: RunningNode): void {
   let count = 0
   process.on('uncaughtException', error => {
     if (++count > MOST_STRAY) return
     const stack = (error instanceof Error ? error.stack : undefined) ?? errorMessage(error)
-    node.say(`a defect, which the node outlives; please report it: ${stack.slice(0, 2000)}`)
+    node.say(`uncaught error, the node keeps running; please report it: ${stack.slice(0, 2000)}`)
   })
 }
 
-/** After a second signal the node has this long to end its tasks and to close its files. */
+/** Grace period after a second signal, to kill tasks and close files. */
 const HURRY_MS = 5000
 
 /** Resolves at the first signal. A second one aborts `hurry`, a third ends the process. */
@@ -88,8 +86,8 @@ function exitNow(): void {
 }
 
 /**
- * Lets a node of a test end with the process that started it, from its first moment on. The pipe from the parent closes
- * when the parent is gone, however it ended. Watching it keeps no process alive.
+ * Makes a test node exit with its parent, even during startup. The pipe closes however the parent dies, and is unref'd
+ * so that it does not keep this process alive.
  */
 export function followParent({ exitWithParent }: { readonly exitWithParent?: boolean }): void {
   if (exitWithParent !== true) return

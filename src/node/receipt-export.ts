@@ -13,7 +13,7 @@ import { lifetimeReceipt } from '../billing/worker/payments.ts'
 export async function exportWorkerReceipt(folder: string, out: string): Promise<void> {
   if (!existsSync(join(folder, 'state')))
     throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {
-      remedy: 'name the data folder of a worker with --data'
+      remedy: 'specify the data directory of a worker with --data'
     })
   await checkDataFolder(folder)
   const identity = await loadIdentity(folder)

@@ -4,7 +4,7 @@ interface Closable {
   readonly close: () => Promise<void>
 }
 
-/** Parts of a node that were opened. They close in reverse order, and each closes even if another one fails to. */
+/** Closes a node's resources in reverse order of opening, continuing past failures. */
 export class ResourceStack {
   readonly #log: Logger
   #parts: { readonly what: string; readonly close: () => Promise<void> }[] = []

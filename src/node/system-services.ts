@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import type { Clock, Random } from '../model/services.ts'
 
-/** How far the clock of the machine may be ahead, milliseconds. */
+/** Maximum lag behind the wall clock before jumping forward. */
 const MOST_BEHIND_MS = 1000
 
 /**
- * The real time, which never goes back: what was due in a moment would be due in an hour. It does go ahead with the
- * clock of the machine. A laptop that slept would else keep the hours of its owner by the time at which it was closed.
+ * Wall-clock time that never goes backwards, which would delay pending deadlines. It does follow forward jumps, so
+ * that a laptop applies its owner's schedule correctly after sleep.
  */
 export function steadyClock(real: () => number, passed: () => number): Clock {
   let startedAt = real() - passed()

@@ -8,14 +8,14 @@ import { type CoordinatorAccount, coordinatorAccounts, type DayOfWork, daysOfWor
 import type { WorkerState } from '../worker/state.ts'
 import { systemClock } from './system-services.ts'
 
-/**
- * The worker's accounts with coordinators, and what it earned by day, for "wallet" to show while the worker does not
- * run.
- */
+/** Coordinator accounts and daily earnings, for the "wallet" command to read while the worker is stopped. */
 const WALLET_FILE = 'wallet.json'
 const WRITE_MS = 500
-/** A long file is made less often: a stranger can make it megabytes, and change it with a few bytes. */
-const CHARS = { perSecond: 64 * 1024, atOnce: 256 * 1024 } as const
+/**
+ * Rate limit against write amplification: an untrusted peer can grow the file to megabytes and dirty it with a few
+ * bytes.
+ */
+const CHARS = { perSecond: 64 * 1024, burst: 256 * 1024 } as const
 
 interface WorkerWallet {
   readonly coordinators: readonly CoordinatorAccount[]
@@ -38,8 +38,8 @@ function upgradeWallet(wallet: Format1Wallet): WorkerWallet {
 }
 
 /**
- * What a worker keeps of its accounts, whether it runs or not; undefined where none has run.
- * @throws NS_E_DATA_CORRUPT when the file is damaged
+ * Works whether or not the worker is running. Undefined if none has ever run here.
+ * @throws NS_E_DATA_CORRUPT
  */
 export async function readWallet(dataDir: string): Promise<WorkerWallet | undefined> {
   const file = join(dataDir, WALLET_FILE)
@@ -49,7 +49,7 @@ export async function readWallet(dataDir: string): Promise<WorkerWallet | undefi
     const wallet = JSON.parse(text) as WorkerWallet | Format1Wallet
     return 'days' in wallet ? wallet : upgradeWallet(wallet)
   } catch {
-    throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is not what the worker wrote`, {
+    throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
       remedy: 'start the worker again: it replaces the file'
     })
   }
@@ -61,7 +61,7 @@ export class WalletFile {
   readonly #state: WorkerState
   readonly #log: Logger
   readonly #timer: NodeJS.Timeout
-  readonly #rate = new TokenBucket(CHARS.perSecond, CHARS.atOnce, performance.now())
+  readonly #rate = new TokenBucket(CHARS.perSecond, CHARS.burst, performance.now())
   #written = ''
   #writing: Promise<void> = Promise.resolve()
 
@@ -80,7 +80,7 @@ export class WalletFile {
     await this.#write(true)
   }
 
-  /** @param ends the worker stops, so it is connected to no coordinator */
+  /** @param isFinal the worker is stopping, so all coordinators are recorded as disconnected */
   async #write(ends = false): Promise<void> {
     if (!ends && this.#rate.take(0, performance.now()) > 0) return
     const coordinators = coordinatorAccounts(this.#state, systemClock.now()).map(account =>

@@ -3,23 +3,23 @@ import type { UnreachedPeer } from '../protocol/transport.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { formatDuration, roundedAmount } from '../util/format.ts'
 
-/** What is looked at for the owner at the terminal. */
+/** The state that terminal notices are derived from. */
 export interface WorkerNow {
   readonly status: Pick<WorkerStatus, 'state' | 'reason' | 'coordinators' | 'today'>
   readonly unreached: readonly UnreachedPeer[]
-  /** it looks for coordinators on the local network */
+  /** whether local network discovery is enabled */
   readonly searches: boolean
 }
 
-/** Shortest time between two lines about what was earned, milliseconds. */
+/** Minimum interval between earnings notices. */
 const EARNINGS_MS = 600_000
 
-/** Tells the owner at the terminal of a worker what has changed, and now and then what it earned. */
+/** Produces a worker's terminal notices: status changes and periodic earnings. */
 export class WorkerNews {
   #situation = ''
   #earnings: { readonly at: number; readonly accepted: number; readonly earned: number } | undefined
 
-  /** The lines to say now; mostly none. */
+  /** Lines to print now; usually none. */
   next(seen: WorkerNow, now: number): readonly string[] {
     const lines: string[] = []
     const situation = situationOf(seen)
@@ -32,7 +32,7 @@ export class WorkerNews {
   #earned(today: WorkerStatus['today'], now: number): string | undefined {
     const last = this.#earnings
     const seen = { at: now, accepted: today.accepted, earned: Number(today.earned) }
-    // the day has changed, or this is the first look
+    // first call, or a new day
     if (last === undefined || today.accepted < last.accepted) {
       this.#earnings = { ...seen, at: last?.at ?? -Infinity }
       return undefined
@@ -71,9 +71,9 @@ function situationOf({ status, unreached, searches }: WorkerNow): string {
     : 'knows no coordinator: give it one with --peer'
 }
 
-/** Load and times in a reason change all the time, which is no news. */
+/** Strips load and time values, which change constantly and would repeat the notice. */
 function withoutFigures(text: string): string {
   return text
     .replace(/ \(.*\)$/, '')
-    .replace(/^other programs take \d+ % of the processor, above/, 'other programs take much of the processor: above')
+    .replace(/^other programs take \d+ % of the CPU, above/, 'other programs take much of the CPU: above')
 }

@@ -61,14 +61,11 @@ import { GpuPool } from '../runtime/gpus/pool.ts'
 
 const TICK_MS = 250
 /**
- * A worker with nothing to do skips all ticks but one in so many. What the clock brings, such as hours that begin, is
- * still noticed within a second.
+ * An idle worker handles only every Nth tick. Time-based changes, such as a schedule window opening, still apply
+ * within a second.
  */
 const QUIET_TICKS = 4
-/**
- * The mirror of a worker's database takes a snapshot after this much, bytes: what a worker must keep is little, and so
- * is its disk.
- */
+/** Mirror snapshot threshold, kept low because a worker has little state and a small disk quota. */
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
 const HANDOVER_POLL_MS = 20
 
@@ -81,35 +78,35 @@ export interface WorkerNode {
   readonly failedSelfTests: () => Readonly<Record<string, string>>
   readonly isolation: string
   readonly slots: number
-  /** Resolves only when the node can no longer serve, with the reason. */
+  /** Resolves with the cause of a fatal error. */
   readonly failed: Promise<Error>
-  /** tasks that were begun and have not ended */
+  /** number of running tasks */
   readonly running: () => number
-  /** what the owner says by hand; resolves when it is on disk. `null` takes it back */
+  /** sets the owner's manual override, or clears it with `null`; resolves once durable */
   readonly setOwnerCommand: (command: OwnerCommand | null) => Promise<void>
   readonly drain: () => Promise<void>
   readonly status: () => WorkerStatus
   readonly coordinatorAccounts: () => readonly CoordinatorAccount[]
-  /** what came of each day, the last first */
+  /** daily totals, newest first */
   readonly daysOfWork: () => readonly DayOfWork[]
-  /** the owner's settings; absent where it follows none */
+  /** path of the owner's settings, if any */
   readonly ownerFile?: string
-  /** control frames in and out since it was started */
+  /** control frames sent and received since startup */
   readonly frames: () => number
-  /** the last auctions it was asked in, newest first */
+  /** recent auctions, newest first */
   readonly auctions: () => readonly AuctionView[]
   readonly introductions: () => readonly PeerIntroduction[]
   readonly unreached: () => readonly UnreachedPeer[]
   /**
-   * `drain`: takes no new work, finishes what runs and hands over its results, for at most `DRAIN_SECONDS`; then, or
-   * when `hurry` aborts, ends what still runs: its leases end, and others get the chunks.
+   * With `drain`, stops taking work, finishes running tasks and delivers their results. After `DRAIN_SECONDS`, or when
+   * `hurry` aborts, remaining tasks are killed and their chunks go to other workers.
    */
   readonly close: (options: { drain: boolean; hurry?: AbortSignal }) => Promise<void>
 }
 
 /**
- * Builds and starts a worker. Throws NS_E_DATA_LOCKED, NS_E_DATA_CORRUPT when its database is damaged, or
- * NS_E_ISOLATION where strangers' apps could not be contained.
+ * Builds and starts a worker.
+ * @throws NS_E_DATA_LOCKED, NS_E_DATA_CORRUPT, or NS_E_ISOLATION if untrusted apps cannot be sandboxed
  */
 export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExtension): Promise<WorkerNode> {
   const { dataDir, log } = options
@@ -136,7 +133,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     }
     const { cores, memoryMiB } = lendable(wanted, hardware)
     if (cores < (options.cores ?? 0) || memoryMiB < (options.memoryMiB ?? 0))
-      log.warn({ cores, memoryMiB }, 'more was to be lent than this machine has: it lends what there is')
+      log.warn({ cores, memoryMiB }, 'the configured limits exceed this machine: offering what it has')
     const state = await loadWorker(
       store,
       nodeSigner(identity.peerId, identity.privateKey.raw),
@@ -158,12 +155,12 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       NOTHING_OFFERED
     )
     state.extension = await extend?.(state, store)
-    // apps, and the input of tasks that ended with the last process
+    // drop cached apps and the input of tasks that died with the previous process
     await blobs.keepOnly(neededContent(state))
     const settings =
       options.ownerSettings === undefined ? undefined : await readOwnerSettings(dataDir, options.ownerSettings)
     if (settings !== undefined) state.owner.rules = settings.rules
-    // apps step back behind everything else as far as the owner says at the moment they start
+    // read at each app's launch, so that setting changes apply
     const niceness = (): number => state.owner.rules?.nice ?? 0
     if (isolation === undefined)
       log.warn({}, 'this machine runs container apps only, because it has no sandbox: see "nightshift doctor"')
@@ -187,13 +184,13 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
             log
           })))
     if (options.sandboxes === undefined) opened.onClose('executors', async () => await closeExecutors(sandboxes))
-    // the self-test comes before the network
+    // assigned later: the self-test runs before the transport opens
     let seenAt: Transport['seenAt'] = () => []
     const containers = createContainerExecutor(withinDisk(containerOptions, state.owner.rules), {
       dataDir,
       node: identity.peerId,
       slots,
-      // of less than a core each task gets its part of the time, as in every sandbox
+      // below one core, tasks are limited by time slicing, as in the other sandboxes
       cores: cores < 1 ? slots : cores,
       gpus,
       niceness,
@@ -332,7 +329,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           post: news => {
             if (news.seen === undefined) loop.post({ kind: 'owner', news })
             else loop.remind({ kind: 'owner', news })
-            // unused apps of a stranger could leave too little room for any task, and so stay
+            // an untrusted peer's unused apps could fill the quota so that no task runs to evict them
             runner.makeRoom()
           }
         })
@@ -355,7 +352,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       })
     )
     const host = sandboxes.get('host')
-    // only apps of the owner ask for them
+    // only the owner's apps can require installed programs
     if (host !== undefined && (options.own ?? []).length > 0)
       opened.add(
         'tools watch',

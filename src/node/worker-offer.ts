@@ -5,7 +5,7 @@ import type { WorkerOptions } from './worker-options.ts'
 
 export const NOTHING_OFFERED: Offered = { platforms: [], runtimes: [], egress: false }
 
-/** What the machine can run. Tells its owner when others get no containers. */
+/** Computes what the machine can run, and logs why other people's containers are refused. */
 export function offeredBy(
   platforms: readonly string[],
   containers: ContainerExecutor | false,

@@ -11,11 +11,11 @@ import type { TurnHook } from './event-loop.ts'
 import type { Beside, OwnCluster } from './own-cluster.ts'
 import type { OwnerOptions } from './owner-watch.ts'
 
-/** A draining worker waits this long for what runs, milliseconds. */
+/** How long a draining worker waits for running tasks. */
 export const DRAIN_MS = 30_000
-/** After that it waits this long for its last results to be taken, milliseconds. */
+/** How long it then waits for its results to be collected. */
 export const HANDOVER_MS = 3000
-/** Longest time a worker takes to drain, seconds. */
+/** Maximum total drain time. */
 export const DRAIN_SECONDS = (DRAIN_MS + HANDOVER_MS) / 1000
 
 export interface WorkerOptions {
@@ -25,7 +25,7 @@ export interface WorkerOptions {
   readonly mdns: boolean
   readonly profile: 'local' | 'open'
   readonly reach?: ReachOptions
-  /** tasks at a time; default half of the cores, or all for the owner's own jobs; at least one */
+  /** concurrent tasks; default half the cores, or all of them in the owner's cluster; at least one */
   readonly slots?: number
   /** price relative to the suggested tariff, per mille; default 1000 */
   readonly priceLevel?: number
@@ -33,24 +33,24 @@ export interface WorkerOptions {
   readonly price?: Partial<PriceRules>
   /** units a new coordinator may owe; default 1 BYC */
   readonly creditLimit?: bigint
-  /** name of the one who runs several workers; one replica of a chunk per operator */
+  /** groups the workers of one operator, who gets at most one replica of a chunk */
   readonly operator?: string
-  /** what this machine is called in lists; default its host name */
+  /** display name; default: the host name */
   readonly name?: string
-  /** coordinators of this machine's owner: their apps may call its programs */
+  /** the owner's coordinators, whose apps may call installed programs */
   readonly own?: readonly string[]
   /** cores and memory offered; default what the machine has */
   readonly cores?: number
   readonly memoryMiB?: number
-  /** the machines of its owner that it works with: then it lends all its cores; default: it works for others */
+  /** membership in the owner's cluster, to which it offers all cores; default: it works for others */
   readonly ownCluster?: OwnCluster
-  /** nodes of its owner on this machine; default: none */
+  /** the owner's other nodes on this machine; default: none */
   readonly beside?: readonly Beside[]
   /** default: none */
   readonly containers?: ContainerOptions
-  /** executors that several workers of one process share and their owner closes; default: its own */
+  /** executors shared by the workers in one process, closed by the caller; default: opens its own */
   readonly sandboxes?: ReadonlyMap<string, Executor>
-  /** run apps of the private network although this machine cannot isolate them; never those of strangers */
+  /** run the private network's apps without a sandbox; never applies to untrusted peers */
   readonly allowProcessIsolation: boolean
   /** the same for the jobs of this machine's owner only, in any network; default false */
   readonly unsandboxedForOwner?: boolean
@@ -58,20 +58,20 @@ export interface WorkerOptions {
   readonly skipBenchmark?: boolean
   /** for test clusters; called with the number of slots */
   readonly hook?: (slots: number) => WorkerHook
-  /** what the machine's owner allows; default: all of it, always */
+  /** the owner's restrictions; default: none */
   readonly ownerSettings?: OwnerOptions
   readonly log: Logger
 }
 
-/** Lets a test cluster make this worker misbehave. */
+/** Fault injection hooks for test clusters. */
 export interface WorkerHook extends TaskHook {
   readonly onTurn?: TurnHook
 }
 
 /**
- * How this machine isolates apps that need no container; undefined when it must not run them. Without isolation an app
- * can do everything that the user can. So then only a private network may send some, and only if the owner says so.
- * @throws NS_E_ISOLATION when there are no containers either, with what to install
+ * Selects the isolation for non-container apps; undefined if they must not run. An unsandboxed app has the user's full
+ * privileges, so it needs the owner's opt-in and must come from the owner or a private network.
+ * @throws NS_E_ISOLATION if containers are unavailable too
  */
 export async function isolationFor({
   allowProcessIsolation,

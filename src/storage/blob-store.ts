@@ -12,40 +12,38 @@ import { removeFile } from '../fs/remove-tree.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 
-/** Blobs up to this size live in the database, larger ones are files. Bytes. */
+/** Blobs up to this size are stored in the database, larger ones as files. */
 export const SMALL_BLOB_BYTES = 16 * 1024
-/** What the records that name a blob take of the same disk: a million tiny chunks fill it with little else. */
+/** Disk overhead of the records that reference a blob, which dominates with millions of tiny chunks. */
 const RECORD_BYTES = 1024
 
 /** A blob store that owns files and must be closed. */
 export interface OpenBlobStore extends DurableBlobStore {
   /**
-   * Takes a large blob over from the store in another folder, without reading it: both have the same file from then on,
-   * and each may delete its own name of it. False where that is not possible, or the other store does not have it. The
-   * caller must trust the other store, and so must this user own it.
+   * Hard-links a large blob from the store in `dir`; either store may then delete its link. False if the blob is
+   * missing or cannot be linked. The content is not verified, so that store must be trusted and owned by this user.
    */
   adopt: (dir: string, ref: BlobRef) => Promise<boolean>
-  /** All that is here. What comes or goes meanwhile may be missing. */
+  /** Lists all blobs. May miss those added or deleted concurrently. */
   hashes: () => AsyncIterable<string>
   close: () => Promise<void>
 }
 
-/** A store that is all in one folder. */
+/** A store contained in one directory. */
 interface FolderStore extends OpenBlobStore {
-  /** Deletes everything else. Nothing may be stored meanwhile. */
+  /** Deletes all other blobs. Must not run concurrently with writes. */
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
 }
 
 interface BlobStoreOptions extends ShortageOptions {
-  /** what no content may take */
+  /** disk space that blobs must leave free */
   readonly reserve?: DiskReserve
 }
 
 /**
- * Opens the content-addressed store in `dir`, creating it when missing.
- *
- * @throws NS_E_DATA_LOCKED when another process holds the folder
- * @throws NS_E_DATA_CORRUPT when its database is damaged
+ * Opens or creates the content-addressed store in `dir`.
+ * @throws NS_E_DATA_LOCKED if another process holds the directory
+ * @throws NS_E_DATA_CORRUPT
  */
 export async function openBlobStore(
   dir: string,
@@ -121,11 +119,11 @@ class FolderBlobStore implements FolderStore {
   async keepOnly(needed: ReadonlySet<string>): Promise<void> {
     for await (const sha256 of this.#small.keys()) if (!needed.has(sha256)) await this.#small.delete(sha256)
     for await (const sha256 of this.#large.keys()) if (!needed.has(sha256)) await this.#large.delete(sha256)
-    // how much an earlier process has deleted is not known
+    // force compaction: earlier processes deleted an unknown amount
     this.#small.freeRoom(Infinity)
   }
 
-  /** Large blobs survive power loss as soon as they are stored. */
+  /** Large blobs need no sync: they are durable once stored. */
   async sync(): Promise<void> {
     await this.#small.sync()
   }
@@ -195,7 +193,7 @@ class FolderBlobStore implements FolderStore {
   }
 }
 
-/** A small part of a large buffer is copied: thousands are gathered, and each would keep all of its own in memory. */
+/** Copies a small view of a large buffer. Thousands are buffered, and each would pin its whole backing buffer. */
 function onItsOwn(part: Uint8Array): Uint8Array {
   return part.buffer.byteLength > 4 * part.length + SMALL_BLOB_BYTES ? Buffer.from(part) : part
 }
@@ -209,7 +207,7 @@ function checkSize(size: number, { maxBytes }: PutOptions): void {
 
 function checkHash(sha256: string, { expect }: PutOptions): void {
   if (expect === undefined || sha256 === expect) return
-  throw new NightshiftError('NS_E_BLOB_CORRUPT', `content has SHA-256 ${sha256}, but ${expect} was promised`, {
+  throw new NightshiftError('NS_E_BLOB_CORRUPT', `content has SHA-256 ${sha256}, but ${expect} was expected`, {
     remedy: 'fetch it again, from another peer if it happens twice'
   })
 }
@@ -221,18 +219,18 @@ function missing(sha256: string): NightshiftError {
 }
 
 const READ_BYTES = 256 * 1024
-/** Pieces that arrive are gathered up to this size: each write costs a turn of another thread. */
+/** Per-blob write buffer size. Each write costs a thread pool round trip. */
 const WRITE_BYTES = 1024 * 1024
-/** The same for all blobs together: hundreds may come at a time, each as slowly as its sender likes. */
+/** Cap on all write buffers combined: hundreds of arbitrarily slow transfers may be open. */
 const ALL_WRITE_BYTES = 64 * WRITE_BYTES
-/** The system takes no more of them in one call. */
+/** IOV_MAX, the buffer limit of one writev call. */
 const WRITE_PARTS = 1024
 
 const INCOMING = 'incoming'
 
 const pathOfLarge = (dir: string, key: string): string => join(dir, key.slice(0, 2), key)
 
-/** Blobs as files `large/ab/abcd…`, complete or absent. They are never written to again. */
+/** Immutable blobs stored as files `large/ab/abcd…`, created atomically. */
 class LargeBlobs {
   readonly #dir: () => string
   readonly #incoming = new Set<IncomingBlob>()
@@ -241,7 +239,7 @@ class LargeBlobs {
     this.#dir = whileOwn(dir)
   }
 
-  /** Opens the folder and removes what an earlier process left half-written. */
+  /** Opens the directory and removes partial files left by an earlier process. */
   static async open(dir: string): Promise<LargeBlobs> {
     const temporary = join(dir, INCOMING)
     await rm(temporary, { recursive: true, force: true })
@@ -262,7 +260,7 @@ class LargeBlobs {
     }
   }
 
-  /** A folder at a time: there may be millions. */
+  /** Reads one subdirectory at a time, since there may be millions of blobs. */
   async *keys(): AsyncGenerator<string> {
     for (const folder of await readdir(this.#dir(), { withFileTypes: true }))
       if (folder.isDirectory() && folder.name !== INCOMING)
@@ -278,7 +276,7 @@ class LargeBlobs {
     await removeFile(this.path(key))
   }
 
-  /** Gives a file of another store a name in this one. */
+  /** Hard-links another store's file into this one. */
   async adopt(from: string, key: string, size: number): Promise<boolean> {
     const final = this.path(key)
     try {
@@ -292,13 +290,13 @@ class LargeBlobs {
     } catch (error) {
       const { code = '' } = error as NodeJS.ErrnoException
       if (code === 'EEXIST') return true
-      // it is not there, is on another disk, has too many names, or this file system knows no links
+      // missing, on another device, at the link limit, or hard links are unsupported
       if (['ENOENT', 'EXDEV', 'EMLINK', 'EPERM', 'ENOTSUP', 'EACCES'].includes(code)) return false
       throw error
     }
   }
 
-  /** A file that has no name yet; the caller must commit or discard it. */
+  /** Creates a temporary file, which the caller must commit or discard. */
   async create(): Promise<IncomingBlob> {
     const path = join(this.#dir(), INCOMING, randomUUID())
     return new IncomingBlob(await open(path, 'wx', 0o600), path, key => this.path(key), this.#incoming)
@@ -310,7 +308,7 @@ class IncomingBlob {
   readonly #file: FileHandle
   readonly #path: string
   readonly #finalPath: (key: string) => string
-  /** all that are being written */
+  /** all blobs being written */
   readonly #all: Set<IncomingBlob>
   #parts: Uint8Array[] = []
   #bytes = 0
@@ -323,7 +321,7 @@ class IncomingBlob {
     this.#all = all.add(this)
   }
 
-  /** Takes the bytes over; they must not change any more. */
+  /** Takes ownership of `bytes`; the caller must not modify them afterwards. */
   async write(bytes: Uint8Array): Promise<void> {
     this.#parts.push(bytes)
     this.#bytes += bytes.length
@@ -331,7 +329,7 @@ class IncomingBlob {
     if (this.#bytes >= most || this.#parts.length >= WRITE_PARTS) await this.#flush()
   }
 
-  /** Writes what was gathered, while the next is being gathered. */
+  /** Starts writing the buffered parts while the next buffer fills. */
   async #flush(): Promise<void> {
     await this.#writing
     const parts = this.#parts
@@ -355,7 +353,7 @@ class IncomingBlob {
     }
   }
 
-  /** Makes the blob durable and visible under its hash, all at once. */
+  /** Syncs the blob and publishes it atomically under its hash. */
   async commit(key: string): Promise<void> {
     const final = this.#finalPath(key)
     this.#all.delete(this)
@@ -376,7 +374,7 @@ class IncomingBlob {
   }
 }
 
-/** A full disk as a typed error; everything else unchanged. */
+/** Maps ENOSPC to a typed error; others pass through. */
 function writeError(error: unknown, dir: string): unknown {
   if ((error as { code?: string }).code !== 'ENOSPC') return error
   return noSpace(dir, error)

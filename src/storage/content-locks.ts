@@ -1,14 +1,11 @@
-/**
- * Locks content by hash, so that it is not deleted while somebody needs it. Lock it first and look for it then: it
- * stays until its owner unlocks it.
- */
+/** Protects blobs from deletion while in use. Lock first, then check existence, to avoid a TOCTOU race. */
 export class ContentLocks {
   readonly #byOwner = new Map<unknown, Set<string>>()
-  /** how many owners lock each hash */
+  /** lock count per hash */
   readonly #owners = new Map<string, number>()
   readonly #deleting = new Map<string, Promise<void>>()
 
-  /** Resolves when no deletion of it is in progress: look only then whether it is there. */
+  /** Resolves once any deletion in progress has finished. Check existence only afterwards. */
   async lock(owner: unknown, sha256: string): Promise<void> {
     const locked = this.#byOwner.get(owner) ?? new Set()
     this.#byOwner.set(owner, locked)
@@ -28,7 +25,7 @@ export class ContentLocks {
     return [...(this.#byOwner.get(owner) ?? [])]
   }
 
-  /** Ends locks of an owner; all by default. */
+  /** Releases an owner's locks; all by default. */
   unlock(owner: unknown, hashes?: Iterable<string>): void {
     const locked = this.#byOwner.get(owner) ?? new Set()
     for (const sha256 of hashes ?? locked) {

@@ -4,41 +4,40 @@ import { databaseBytesLeft, noSpace } from '../fs/disk-reserve.ts'
 import { whileOwn } from '../fs/same-owners.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
 
-/** A shortage is looked at this often. */
+/** Poll interval for disk space and file descriptors. */
 const LOOK_MS = 50
-/** No program writes so much in that time. With less, the disk is looked at before each write. */
+/** More than can be written in one poll interval. With less free space, it is checked before every write. */
 const PLENTY_BYTES = 1024 ** 3
 
-/** How a store behaves while its machine is short of disk space or files. */
+/** Behaviour when disk space or file descriptors run out. */
 export interface ShortageOptions {
-  /** told why writes wait, and when they go on */
+  /** logs when writes pause and resume */
   readonly log?: (message: string) => void
-  /** once it has aborted, writes fail that would have to wait */
+  /** once aborted, writes fail instead of waiting */
   readonly signal?: AbortSignal
 }
 
 interface DatabaseOptions extends ShortageOptions {
-  /** another folder that writes go to */
+  /** another directory that writes need free space in */
   readonly secondDir?: string
-  /** throws when the database lacks something after it was opened again */
+  /** throws if data is missing after a reopen */
   readonly verify?: () => Promise<void>
 }
 
 /**
- * A LevelDB whose writes wait while the disk is full, or the process can open no file.
- *
- * The disk is looked at before a write, because one that has failed there must not be tried again. Of a write that
- * lacked a file nothing was written, but LevelDB may refuse all later ones until it is opened again.
+ * A LevelDB whose writes wait while the disk is full or file descriptors are exhausted. Free space is checked up
+ * front, because a write that hits ENOSPC is unsafe to retry. A write that lacked a descriptor wrote nothing, but
+ * LevelDB may reject all later ones until it is reopened.
  */
 export class Database<V> {
   readonly #level: Level<string, V>
   readonly #options: DatabaseOptions
-  /** LevelDB makes new files by their paths, also after many reads, and would follow the links of another user */
+  /** LevelDB creates files by path, even in read-triggered compactions, and would follow another user's symlinks */
   readonly #checkFolder: () => string
   #plentyAt = -Infinity
   #looking: Promise<void> | undefined
   #recovering: Promise<void> | undefined
-  /** the part of that in which it is closed */
+  /** the phase of recovery during which the database is closed */
   #reopening: Promise<void> | undefined
 
   constructor(level: Level<string, V>, options: DatabaseOptions) {
@@ -47,14 +46,14 @@ export class Database<V> {
     this.#checkFolder = whileOwn(level.location)
   }
 
-  /** An iterator that it makes fails when the database is opened again. */
+  /** Iterators created by `work` fail if the database is reopened. */
   async read<T>(work: (level: Level<string, V>) => T | Promise<T>): Promise<T> {
     while (this.#reopening !== undefined) await this.#reopening
     this.#checkFolder()
     return await work(this.#level)
   }
 
-  /** The work may run more than once. */
+  /** `work` may be retried. */
   async write(work: (level: Level<string, V>) => Promise<unknown>): Promise<void> {
     for (;;) {
       if (performance.now() - this.#plentyAt > LOOK_MS)
@@ -90,7 +89,7 @@ export class Database<V> {
   async #recover(error: unknown): Promise<void> {
     const { location } = this.#level
     this.#options.log?.(
-      `no more files can be opened, so writes to ${location} wait: let this node open more (ulimit -n)`
+      `no more files can be opened, so writes to ${location} wait: raise the open file limit (ulimit -n)`
     )
     await this.#until(hasFreeFiles, error)
     await (this.#reopening = this.#reopen().finally(() => (this.#reopening = undefined)))

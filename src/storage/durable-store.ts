@@ -12,29 +12,28 @@ import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
 import { checkedValue, corrupt, storedEntries, verifiedHead, writeStamped } from './stamps.ts'
 
-/** A snapshot is taken when this much was mirrored since the last, bytes. */
+/** Bytes mirrored between snapshots. */
 const SNAPSHOT_BYTES = 64 * 1024 * 1024
-/** The mirror is flushed this long after a write at the latest. */
+/** Maximum delay between a write and the mirror's fsync. */
 const MIRROR_FLUSH_MS = 1000
 
 interface DurableStoreOptions extends ShortageOptions {
-  /** folder of the database */
+  /** database directory */
   readonly dir: string
   readonly mirrorDir: string
   readonly sign?: SnapshotSigner
   readonly log: (message: string) => void
   readonly snapshotBytes?: number
-  /** what snapshots of a running node leave free of the disk; default: a quarter of what content does */
+  /** disk space that a running node's snapshots leave free; default: a quarter of the blob reserve */
   readonly reserve?: DiskReserve
 }
 
 /**
- * Opens a store that does not rely on LevelDB alone. Every value carries a checksum, every batch a numbered stamp, and
- * a mirror keeps a second copy of every batch. So the next open finds a lost page, a flipped bit or a file of another
- * day, and applies batches again that the database lost at its end.
- *
- * @throws NS_E_DATA_LOCKED when another process holds the folder
- * @throws NS_E_DATA_CORRUPT when the database is damaged, with what to do; nothing is changed then
+ * Opens a LevelDB store with added integrity checks: a checksum per value, a numbered stamp per batch, and a mirror of
+ * every batch. Opening detects lost pages, bit flips and stale files, and replays trailing batches that the database
+ * lost.
+ * @throws NS_E_DATA_LOCKED if another process holds the directory
+ * @throws NS_E_DATA_CORRUPT without modifying anything
  */
 export async function openDurableStore(options: DurableStoreOptions): Promise<Store> {
   const { dir, mirrorDir, log } = options
@@ -58,19 +57,19 @@ export async function openDurableStore(options: DurableStoreOptions): Promise<St
   }
 }
 
-/** Without the file that names its tables, LevelDB would delete them all and begin an empty database. */
+/** Without CURRENT, LevelDB would delete all tables and start an empty database. */
 async function throwIfHeadless(dir: string): Promise<void> {
   const names = await readdir(dir).catch((): string[] => [])
   if (!names.includes('CURRENT') && names.some(name => /\.(ldb|log)$/.test(name)))
     throw corrupt(dir, 'its file CURRENT is missing')
 }
 
-/** A damaged mirror is replaced: the database was verified before. */
+/** A corrupt mirror can be replaced, because the database has already been verified. */
 async function openMirror(dir: string, log: (message: string) => void): Promise<Mirror> {
   try {
     return await Mirror.open(dir)
   } catch (error) {
-    log(`${errorMessage(error)}: a new one is made from the database, which is whole`)
+    log(`${errorMessage(error)}: rebuilding it from the intact database`)
     return await Mirror.startOver(dir)
   }
 }
@@ -86,7 +85,7 @@ function withRepairRemedy(error: unknown, dir: string): unknown {
   })
 }
 
-/** A database and its mirror, written to as one. */
+/** Writes every batch to both the database and its mirror. */
 class DurableStore implements Store {
   readonly #database: Database<string>
   readonly #options: DurableStoreOptions
@@ -102,7 +101,7 @@ class DurableStore implements Store {
 
   constructor(level: Level<string, string>, mirror: Mirror, head: Position, options: DurableStoreOptions) {
     const verify = async (): Promise<void> => {
-      // LevelDB passes over a log that it cannot open
+      // LevelDB silently skips a log that it cannot open
       const { n } = await verifiedHead(level, options.dir)
       if (n !== this.#head.n) throw corrupt(options.dir, `it has lost the batches after ${n}`)
     }
@@ -125,16 +124,16 @@ class DurableStore implements Store {
         this.#head = batch.position
         applied++
       }
-      log(`${applied} batches were taken from the mirror: the database had not kept its end`)
+      log(`${applied} batches were taken from the mirror: the database had lost its latest writes`)
     }
     if (position.n === this.#head.n && position.hash !== this.#head.hash)
-      throw corrupt(dir, `batch ${this.#head.n} is not the one the mirror has: one of them is of another day`)
+      throw corrupt(dir, `batch ${this.#head.n} differs from the mirror: their histories have diverged`)
     if (position.n < this.#head.n || this.#mirror.isEmpty) await this.#restartMirror()
   }
 
-  /** The files of a mirror that lacks batches end before the new snapshot: no reader could cross the gap. */
+  /** Restarts a lagging mirror from a new snapshot, since replay could not cross the gap. */
   async #restartMirror(): Promise<void> {
-    if (this.#head.n > 0) this.#options.log('the mirror lacks what the database has: a new snapshot is taken')
+    if (this.#head.n > 0) this.#options.log('the mirror is behind the database: a new snapshot is taken')
     if (!this.#mirror.isEmpty) {
       await this.#mirror.close()
       this.#mirror = await Mirror.startOver(this.#options.mirrorDir)
@@ -162,11 +161,11 @@ class DurableStore implements Store {
   }
 
   /**
-   * The batch survives power loss when this resolves. The mirror is flushed within a second: a power loss may cost it
-   * its end, which it gets back from the database at the next start.
+   * The batch is durable when this resolves. The mirror is synced within a second; a tail lost to power failure is
+   * restored from the database on restart.
    */
   async batch(writes: readonly Write[]): Promise<void> {
-    // a value without a text fails here, for its sender alone: in the middle of a write it would end the store
+    // evaluate lazy values now: a serialization error then fails only this caller, not the whole store
     await this.#commits.add(writes.map(({ key, value }) => ({ key, value })))
   }
 
@@ -183,10 +182,10 @@ class DurableStore implements Store {
   }
 
   async #commit(batches: readonly (readonly Write[])[]): Promise<void> {
-    // after a failed write it is not known what is on disk, so the store promises nothing more
+    // the on-disk state is unknown after a failed write, so reject all further writes
     if (this.#failed !== undefined) throw this.#failed
     try {
-      // its files are open still, and the node would go on among the content and links of another user
+      // open files outlive a replaced directory; do not continue among another user's files and symlinks
       const loss = this.#loss()
       if (loss !== undefined) throw new Error(loss)
       await this.#write(batches)
@@ -210,11 +209,11 @@ class DurableStore implements Store {
       this.#flushing = this.#flushMirror()
     }, MIRROR_FLUSH_MS)
     if (mirror.bytes >= (this.#options.snapshotBytes ?? SNAPSHOT_BYTES) && this.#snapshotting === undefined) {
-      // it opens files too
+      // also needs file descriptors
       await this.#database.write(async () => await mirror.begin(this.#head))
       this.#snapshotting = this.#takeSnapshot(this.#reserve)
         .catch((error: unknown) =>
-          this.#options.log(`a snapshot could not be taken, the mirror grows on: ${errorMessage(error)}`)
+          this.#options.log(`a snapshot could not be taken, so the mirror keeps growing: ${errorMessage(error)}`)
         )
         .finally(() => {
           this.#snapshotting = undefined
@@ -232,7 +231,7 @@ class DurableStore implements Store {
     }
   }
 
-  /** Writes down everything as it is at the moment of the call; later batches do not show in it. */
+  /** Writes a point-in-time snapshot, which excludes later batches. */
   async #takeSnapshot(reserve?: DiskReserve): Promise<void> {
     const { sign } = this.#options
     await this.#database.read(

@@ -1,11 +1,11 @@
 import { BoundedMap } from '../util/bounded-map.ts'
 
-/** What is forgotten is fetched again. */
+/** An evicted entry only causes a refetch. */
 const MOST_GIVEN = 32_768
 
 /**
- * Which coordinator has given which content to a worker, or for which job a coordinator got it. What is here may be
- * another's, and a hash alone gives no right to it: it could be sent back as a result.
+ * Records which coordinator (on a worker) or job (on a coordinator) supplied each blob. Knowing a hash must not grant
+ * access to another tenant's cached blob, which could be exfiltrated as a result.
  */
 export class GivenContent {
   readonly #given = new BoundedMap<string, true>(MOST_GIVEN)

@@ -7,10 +7,10 @@ import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 
 const NAME = /^journal-(\d{15})\.ndjson$/
-/** Largest file read, bytes: far above the size of any piece of the journal. */
+/** Far above the size of any journal segment. */
 const MOST_BYTES = 256 * 1024 * 1024
 
-/** An archive is kept in two folders, so that damage in one can be repaired from the other. */
+/** The archive is stored twice, so that either copy can repair the other. */
 type ArchiveFolders = readonly [string, string]
 
 export function archiveFolders(dataDir: string): ArchiveFolders {
@@ -18,8 +18,8 @@ export function archiveFolders(dataDir: string): ArchiveFolders {
 }
 
 /**
- * Opens the archive of a journal. Each file ends with a line that has the number and SHA-256 of the lines before it.
- * Files that are missing in one of the two folders are copied from the other.
+ * Opens the journal archive, copying files that are missing from one directory from the other. Each file ends with a
+ * trailer holding the count and SHA-256 of its lines.
  */
 export async function openJournalArchive(
   folders: ArchiveFolders,
@@ -32,11 +32,11 @@ export async function openJournalArchive(
   const missing = [...(await namesIn(folders))].flatMap(([name, there]) => (there.length < folders.length ? name : []))
   const copied = await replaceDamaged(folders, missing, log)
   if (copied > 0)
-    log(`${copied} files of the archive were missing in one of its folders and were copied from the other`)
+    log(`${copied} files of the archive were missing in one of its directories and were copied from the other`)
   return { ...readJournalArchive(folders), append: async (first, lines) => await append(folders, first, lines) }
 }
 
-/** The archive as it is, for reading only. */
+/** Read-only access, without repair. */
 export function readJournalArchive(folders: ArchiveFolders): Pick<JournalArchive, 'pieces'> {
   return { pieces: (from, options) => pieces(folders, from, options?.reverse === true) }
 }
@@ -46,7 +46,7 @@ async function append(folders: ArchiveFolders, first: number, lines: readonly st
   const body = lines.map(line => `${line}\n`).join('')
   const text = `${body}${JSON.stringify({ end: lines.length, sha256: digest('sha256', body) })}\n`
   for (const folder of folders) {
-    // later files come from a ledger that was replaced by an older copy of itself
+    // later files exist only if the ledger was restored from an older backup
     for (const other of await archived(folder))
       if (other > name) await rename(join(folder, other), join(folder, `${other}.superseded`))
     await replaceFile(join(folder, name), text)
@@ -71,12 +71,12 @@ async function wholeCopy(folders: ArchiveFolders, name: string): Promise<readonl
   }
   throw new NightshiftError(
     'NS_E_DATA_CORRUPT',
-    `no copy of the archive file ${name} is whole: ${damages.join('; ')}`,
-    { remedy: 'put the file back from a backup; balances do not depend on it' }
+    `no copy of the archive file ${name} is intact: ${damages.join('; ')}`,
+    { remedy: 'restore the file from a backup; balances do not depend on it' }
   )
 }
 
-/** The lines of a file. Throws when its SHA-256 is wrong. */
+/** Reads a file's lines. Throws on a checksum mismatch. */
 async function linesOf(path: string): Promise<readonly string[]> {
   const { size } = await stat(path)
   if (size > MOST_BYTES) throw new Error(`${path} has ${size} bytes, ${MOST_BYTES} are allowed`)
@@ -85,7 +85,7 @@ async function linesOf(path: string): Promise<readonly string[]> {
   const body = text.slice(0, begin)
   const lines = body === '' ? [] : body.slice(0, -1).split('\n')
   if (text.slice(begin) !== `${JSON.stringify({ end: lines.length, sha256: digest('sha256', body) })}\n`)
-    throw new Error(`${path} is not what was written`)
+    throw new Error(`${path} fails its checksum`)
   return lines
 }
 
@@ -96,7 +96,7 @@ async function isWhole(path: string): Promise<boolean> {
   )
 }
 
-/** Lists the damaged files of an archive and changes nothing. */
+/** Lists corrupt archive files. Read-only. */
 export async function checkArchive(
   folders: ArchiveFolders
 ): Promise<{ readonly files: number; readonly damages: readonly string[] }> {
@@ -109,10 +109,7 @@ export async function checkArchive(
   return { files: names.size, damages }
 }
 
-/**
- * Replaces damaged or missing files by the whole copy in the other folder, and keeps damaged ones under another name.
- * Returns the number of files it replaced.
- */
+/** Restores corrupt or missing files from the other copy, renaming corrupt ones aside. Returns the number restored. */
 export async function repairArchive(folders: ArchiveFolders, log: (message: string) => void): Promise<number> {
   return await replaceDamaged(folders, [...(await namesIn(folders)).keys()], log)
 }
@@ -127,7 +124,7 @@ async function replaceDamaged(
     const whole: string[] = []
     for (const folder of folders) if (await isWhole(join(folder, name))) whole.push(folder)
     const [from] = whole
-    if (from === undefined) log(`no copy of the archive file ${name} is whole: put it back from a backup`)
+    if (from === undefined) log(`no copy of the archive file ${name} is intact: restore it from a backup`)
     for (const folder of folders) {
       if (from === undefined || whole.includes(folder)) continue
       await rename(join(folder, name), join(folder, `${name}.damaged`)).catch(ignoreMissing)
@@ -139,7 +136,7 @@ async function replaceDamaged(
   return replaced
 }
 
-/** All file names, each with the folders that have it. */
+/** Maps each file name to the directories that contain it. */
 async function namesIn(folders: ArchiveFolders): Promise<ReadonlyMap<string, readonly string[]>> {
   const found = new Map<string, string[]>()
   for (const folder of folders) {

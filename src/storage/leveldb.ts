@@ -3,15 +3,13 @@ import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
 
-/** Entries read at once. */
 const READ_AT_ONCE = 1000
 
 /**
- * Opens the LevelDB in a folder, creating it when missing. LevelDB locks the folder for this process until `close`.
- *
- * @throws NS_E_DATA_LOCKED when another process holds the folder
- * @throws NS_E_DATA_CORRUPT when the files are damaged
- * @throws NS_E_CONFIG when the folder cannot be used
+ * Opens or creates a LevelDB, which locks `dir` until `close`.
+ * @throws NS_E_DATA_LOCKED if another process holds the lock
+ * @throws NS_E_DATA_CORRUPT
+ * @throws NS_E_CONFIG if the directory is unusable
  */
 export async function openLevel(dir: string): Promise<Level<string, string>>
 export async function openLevel(dir: string, valueEncoding: 'view'): Promise<Level<string, Uint8Array>>
@@ -29,7 +27,7 @@ export async function openLevel(
   return level
 }
 
-/** What LevelDB can do in Node, and the types of `Level` do not know. */
+/** Node-only LevelDB methods that the `Level` types omit. */
 export interface Compactable {
   approximateSize: (start: string, end: string) => Promise<number>
   compactRange: (start: string, end: string) => Promise<void>
@@ -42,7 +40,7 @@ interface Bounds {
   readonly reverse?: boolean
 }
 
-/** Entries as they were when this was called, many at a time: one by one costs ten times as much. */
+/** Iterates over a snapshot taken at call time. Batched reads are ten times faster than single ones. */
 export function entriesOf(level: Level<string, string>, bounds: Bounds): AsyncIterable<readonly [string, string]> {
   const iterator = level.iterator(bounds)
   return (async function* () {
@@ -59,13 +57,12 @@ export function entriesOf(level: Level<string, string>, bounds: Bounds): AsyncIt
   })()
 }
 
-/** The operations that fill a batch. */
 interface Batch<V> {
   put: (key: string, value: V) => unknown
   del: (key: string) => unknown
 }
 
-/** Fills a batch and writes it, all or nothing. A chained batch costs a third of what an array of operations does. */
+/** Writes a batch atomically. A chained batch is three times faster than an array of operations. */
 export async function writeBatch<V>(
   level: Level<string, V>,
   fill: (batch: Batch<V>) => void,
@@ -88,48 +85,44 @@ export function addWrites(batch: Batch<string>, writes: readonly Write[]): void 
   }
 }
 
-/** An error of opening the database in `dir`, in words for a person. */
+/** Converts an error from opening the database into a user-facing one. */
 export function openError(error: unknown, dir: string): NightshiftError {
   if (levelCode(error) === 'LEVEL_LOCKED') {
-    return new NightshiftError('NS_E_DATA_LOCKED', `another node uses this data folder: ${dir} is locked`, {
+    return new NightshiftError('NS_E_DATA_LOCKED', `another node uses this data directory: ${dir} is locked`, {
       remedy: 'stop it or choose another --data',
       cause: error
     })
   }
   if (isCorruption(error)) return damageError(error, dir)
-  return new NightshiftError('NS_E_CONFIG', `cannot open the data folder ${dir}: ${reasonOf(error)}`, {
-    remedy: 'check that the folder exists, is writable and has free space, or choose another --data',
+  return new NightshiftError('NS_E_CONFIG', `cannot open the data directory ${dir}: ${reasonOf(error)}`, {
+    remedy: 'check that the directory exists, is writable and has free space, or choose another --data',
     cause: error
   })
 }
 
-/** An error of a read or write: damage gets its own code, everything else passes unchanged. */
+/** Maps corruption to NS_E_DATA_CORRUPT; other errors pass through. */
 export function accessError(error: unknown, dir: string): unknown {
   return isCorruption(error) ? damageError(error, dir) : error
 }
 
 /**
- * An error of a synced write. Whether the batch is on disk is not known then, and a second sync may report success for
- * what the system has thrown away. So a node that gets this error stops, and its next start verifies the database.
+ * Wraps a failed synced write, which is fatal. The batch may or may not be on disk, and a retried fsync can report
+ * success for pages the kernel dropped. The next start verifies the database.
  */
 export function syncError(error: unknown, dir: string): NightshiftError {
   if (error instanceof NightshiftError && error.code === 'NS_E_DISK') return error
   if (isCorruption(error)) return damageError(error, dir)
-  return new NightshiftError(
-    'NS_E_DISK',
-    `a write to ${dir} failed, and what it holds is not known any more: ${reasonOf(error)}`,
-    {
-      remedy:
-        'free some space or see to the disk, then start again: ' +
-        'what is there is verified then, and nothing that was promised is lost',
-      cause: error
-    }
-  )
+  return new NightshiftError('NS_E_DISK', `a write to ${dir} failed, leaving its state unknown: ${reasonOf(error)}`, {
+    remedy:
+      'free some space or check the disk, then restart: ' +
+      'the data is verified at startup, and no acknowledged write is lost',
+    cause: error
+  })
 }
 
 function damageError(error: unknown, dir: string): NightshiftError {
   return new NightshiftError('NS_E_DATA_CORRUPT', `the database in ${dir} is damaged: ${reasonOf(error)}`, {
-    remedy: 'restore the folder from a backup, or start with a new --data',
+    remedy: 'restore the directory from a backup, or start with a new --data',
     cause: error
   })
 }

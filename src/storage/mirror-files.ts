@@ -5,7 +5,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
 import { textLines } from '../fs/text-lines.ts'
 
-/** A place in the history of a store: the number of a batch, and the hash of the chain up to it. */
+/** A point in a store's history: a batch number and the chain hash up to it. */
 export interface Position {
   readonly n: number
   readonly hash: string
@@ -15,7 +15,7 @@ export const CHAIN_START = '0'.repeat(64)
 
 export const START: Position = { n: 0, hash: CHAIN_START }
 
-/** One batch of the mirror; `writes` is parsed only when it is read. */
+/** `writes` is parsed lazily. */
 interface MirroredBatch {
   readonly position: Position
   readonly writes: readonly Write[]
@@ -42,7 +42,7 @@ export async function* batchesAfter(dir: string, position: Position): AsyncGener
       at = batch.position
       if (at.n > position.n) yield batch
       else if (at.n === position.n && at.hash !== position.hash)
-        throw damaged(file.path, `its batch ${at.n} is another one`)
+        throw damaged(file.path, `its batch ${at.n} has a different hash`)
     }
   }
 }
@@ -60,7 +60,7 @@ export interface Snapshot {
   readonly entries: AsyncIterable<readonly [string, string]>
 }
 
-/** Reads the snapshots, newest first. Each is checked to its end before it is returned. */
+/** Yields intact snapshots, newest first. Each is fully verified before it is yielded. */
 export async function* wholeSnapshots(dir: string, onDamage: (message: string) => void): AsyncGenerator<Snapshot> {
   for (const file of (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'snapshot').reverse()) {
     try {
@@ -84,9 +84,9 @@ export async function* wholeSnapshots(dir: string, onDamage: (message: string) =
 }
 
 /**
- * Reads the entries with a prefix as they were after the last mirrored batch. It needs no database, only the newest
- * whole snapshot and the batches after it.
- * @throws NS_E_DATA_CORRUPT when there is none
+ * Reconstructs the entries under `prefix` from the newest intact snapshot and the batches after it, without the
+ * database.
+ * @throws NS_E_DATA_CORRUPT if no snapshot is usable
  */
 export async function mirroredValues(dir: string, prefix: string): Promise<ReadonlyMap<string, string>> {
   let why = 'it holds no snapshot'
@@ -112,9 +112,8 @@ export async function mirroredValues(dir: string, prefix: string): Promise<Reado
 }
 
 /**
- * Checks everything in a mirror. Returns its last batch, the number of snapshots and what is wrong.
- * @param isValid checks that a signature is valid and from the node that owns the mirror; without it signatures are not
- * checked
+ * Verifies a whole mirror. Returns its last position, the snapshot count and any corruption found.
+ * @param isValid verifies that the mirror's node signed a snapshot; default: signatures are not checked
  */
 export async function checkMirror(
   dir: string,
@@ -165,14 +164,14 @@ export function signedBytes(hash: string): Uint8Array {
   return Buffer.concat([Buffer.from('nightshift/snapshot/1\0'), Buffer.from(hash, 'hex')])
 }
 
-/** Reads the lines of a snapshot. Throws NS_E_DATA_CORRUPT at the first wrong one, or when the end is missing. */
+/** Reads a snapshot's lines. Throws NS_E_DATA_CORRUPT on a hash mismatch or truncation. */
 async function* linesOf(path: string): AsyncGenerator<SnapshotLine> {
   let hash: string = CHAIN_START
   let count = -1
   let ended = false
   for await (const text of textLines(path)) {
     const next = followingHash(hash, text)
-    if (next === undefined || ended) throw damaged(path, `line ${count + 2} is not what was written`)
+    if (next === undefined || ended) throw damaged(path, `line ${count + 2} fails its checksum`)
     const line = { ...(JSON.parse(text) as SnapshotLine), covered: hash }
     hash = next
     if (line.end !== undefined) {
@@ -185,8 +184,8 @@ async function* linesOf(path: string): AsyncGenerator<SnapshotLine> {
 }
 
 /**
- * Reads the batches of a file, each with the byte its line ends at. Throws NS_E_DATA_CORRUPT at the first wrong one;
- * with `tornEnd` it leaves out a last line that was cut off.
+ * Yields a file's batches with their end offsets. Throws NS_E_DATA_CORRUPT on a hash mismatch, except that `tornEnd`
+ * tolerates a torn final line.
  */
 export async function* batchesIn(
   path: string,
@@ -201,7 +200,7 @@ export async function* batchesIn(
   let number = 0
   for await (const text of textLines(path)) {
     number++
-    if (bad !== undefined) throw damaged(path, `line ${bad} is not what was written`)
+    if (bad !== undefined) throw damaged(path, `line ${bad} fails its checksum`)
     end += Buffer.byteLength(text) + 1
     if (number === 1) continue
     const next = followingHash(hash, text)
@@ -217,10 +216,10 @@ export async function* batchesIn(
     texts = []
   }
   if (bad !== undefined && !(tornEnd && !(await endsWithNewline(path))))
-    throw damaged(path, `line ${bad} is not what was written`)
+    throw damaged(path, `line ${bad} fails its checksum`)
 }
 
-/** The end of a line whose batch goes on in the next one. Without its last line a batch does not count. */
+/** Marks a batch that continues on the next line. A batch without its last line is ignored. */
 const GOES_ON = ',"more":true}'
 
 function batchOf(position: Position, texts: readonly string[], path: string): MirroredBatch {
@@ -229,7 +228,7 @@ function batchOf(position: Position, texts: readonly string[], path: string): Mi
     get writes() {
       return texts.flatMap(text => {
         const { n, w } = JSON.parse(text) as { n: number; w: [string, string | null][] }
-        if (n !== position.n) throw damaged(path, `batch ${n} stands where batch ${position.n} belongs`)
+        if (n !== position.n) throw damaged(path, `expected batch ${position.n}, found batch ${n}`)
         return w.map(([key, value]) => ({ key, value: value ?? undefined }))
       })
     }
@@ -238,9 +237,9 @@ function batchOf(position: Position, texts: readonly string[], path: string): Mi
 
 export async function firstPositionOf({ path, n }: MirrorFile): Promise<Position> {
   const text = (await firstLine(path)).trimEnd()
-  if (followingHash(CHAIN_START, text) === undefined) throw damaged(path, 'its first line is not what was written')
+  if (followingHash(CHAIN_START, text) === undefined) throw damaged(path, 'its first line fails its checksum')
   const header = JSON.parse(text) as { batchesAfter?: number; chain?: string }
-  if (header.batchesAfter !== n || header.chain === undefined) throw damaged(path, 'its first line is of another file')
+  if (header.batchesAfter !== n || header.chain === undefined) throw damaged(path, 'its header belongs to another file')
   return { n, hash: header.chain }
 }
 
@@ -279,8 +278,8 @@ const PREFIX = '{"hash":"'
 const HASH_END = PREFIX.length + 64
 
 /**
- * Makes one line of a chained NDJSON file. Its first member is the SHA-256 of the hash before it and the rest of the
- * line. So no line can be changed, removed, added or moved, and a check needs no parsing.
+ * Encodes one line of a hash-chained NDJSON file. Its first field is SHA-256(previous hash + rest of the line), so
+ * changed, removed, inserted or reordered lines are detected without parsing.
  */
 export function chainedLine(previous: string, body: object): { readonly hash: string; readonly text: string } {
   const rest = `,${JSON.stringify(body).slice(1)}`
@@ -288,7 +287,7 @@ export function chainedLine(previous: string, body: object): { readonly hash: st
   return { hash, text: `${PREFIX}${hash}"${rest}\n` }
 }
 
-/** The hash of a line that follows `previous`; undefined for any other line. */
+/** The line's hash if it chains from `previous`, otherwise undefined. */
 export function followingHash(previous: string, line: string): string | undefined {
   if (!line.startsWith(PREFIX) || line[HASH_END] !== '"') return undefined
   const hash = line.slice(PREFIX.length, HASH_END)

@@ -21,33 +21,33 @@ import {
 /** Signs a snapshot; the signature is hex. */
 export type SnapshotSigner = (bytes: Uint8Array) => Promise<{ readonly peer: string; readonly signature: string }>
 
-/** Batches as lines of the mirror, and the position after each. */
+/** Encoded batches, and the position after each. */
 interface MirrorLines {
-  /** in pieces, as one text cannot be of any length */
+  /** split to stay below the maximum string length */
   readonly texts: readonly string[]
   readonly positions: readonly Position[]
 }
 
-/** Two snapshots are kept with the batches after them, as one may be damaged. */
+/** Two snapshots and their batches are kept, in case one is corrupt. */
 const KEPT_SNAPSHOTS = 2
 const BUFFER_BYTES = 256 * 1024
-/** A batch goes on in another line after values of so many characters: strangers have a say in how long it is. */
+/** Longer batches are split across lines, because untrusted peers influence their size. */
 const LINE_CHARS = 4 * 1024 * 1024
-/** ends the name of a file that is being written */
+/** suffix of a file being written */
 const UNFINISHED = '.part'
-/** ends the name of a file with a gap or damage, until new snapshots replace it */
+/** suffix of a corrupt or incomplete file, kept until new snapshots replace it */
 const DAMAGED = '.damaged'
 
 /**
- * Writes the second copy of a store: each batch as a line of a chained file, and from time to time a snapshot of
- * everything. The file `batches-N` holds the batches after `snapshot-N`.
+ * Writes a store's second copy: a hash-chained log of batches plus periodic snapshots. `batches-N` holds the batches
+ * after `snapshot-N`.
  */
 export class Mirror {
   readonly #dir: string
   #file: FileHandle | undefined
   #position: Position
   #bytes = 0
-  /** used again for each append, because allocating it costs more than filling it */
+  /** reused across appends: allocating costs more than filling */
   readonly #buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES)
 
   private constructor(dir: string, position: Position) {
@@ -64,9 +64,9 @@ export class Mirror {
   }
 
   /**
-   * Opens the mirror in `dir` for writing after its last whole batch. It removes a line that was cut off at the very
-   * end: the database has that batch, or it was never acknowledged.
-   * @throws NS_E_DATA_CORRUPT when the part after the last snapshot is damaged
+   * Opens the mirror for appending. A torn final line is truncated: that batch is either in the database or was never
+   * acknowledged.
+   * @throws NS_E_DATA_CORRUPT if the log after the last snapshot is corrupt
    */
   static async open(dir: string): Promise<Mirror> {
     await mkdir(dir, { recursive: true, mode: 0o700 })
@@ -77,7 +77,7 @@ export class Mirror {
     let whole = 0
     const { size } = await stat(last.path)
     for await (const { batch, end } of batchesIn(last.path, position, { tornEnd: true })) {
-      // it lacks its newline, so the next line would join it
+      // the newline is missing, so the next append would merge with this line
       if (end > size) break
       position = batch.position
       whole = end
@@ -89,7 +89,7 @@ export class Mirror {
     return mirror
   }
 
-  /** Begins a new mirror in a folder whose files have a gap or damage. They stay until new snapshots replace them. */
+  /** Starts a new mirror after a gap or corruption. The old files are kept until new snapshots replace them. */
   static async startOver(dir: string): Promise<Mirror> {
     for (const file of await listMirrorFiles(dir))
       if (file.kind === 'batches') await rename(file.path, file.path + DAMAGED)
@@ -101,7 +101,7 @@ export class Mirror {
     return this.#file === undefined
   }
 
-  /** Makes the next lines of the mirror; nothing is written yet. */
+  /** Encodes the next batches without writing them. */
   encode(batches: readonly (readonly Write[])[]): MirrorLines {
     let { n, hash } = this.#position
     const texts: string[] = []
@@ -122,7 +122,8 @@ export class Mirror {
   }
 
   /**
-   * Appends the lines of the last `encode`. They survive this process when this resolves, and power loss after `sync`.
+   * Appends the output of the last `encode`. It survives a process crash once this resolves, and power loss after
+   * `sync`.
    */
   async append({ texts, positions }: MirrorLines): Promise<void> {
     if (this.#file === undefined) throw new NightshiftError('NS_E_INTERNAL', 'the mirror has no snapshot to follow')
@@ -165,8 +166,8 @@ export class Mirror {
   }
 
   /**
-   * Writes all entries that a store had at `at` into one signed file, then removes older files.
-   * @param reserve what the snapshot may not take of the disk; default: nothing
+   * Writes a signed snapshot of the entries at `at`, then prunes older files.
+   * @param reserve disk space to leave free; default: none
    */
   async snapshot(
     at: Position,
@@ -196,7 +197,7 @@ export class Mirror {
     } catch (error) {
       await removeFile(path + UNFINISHED)
       const { code = '' } = error as { readonly code?: string }
-      // the database needs the space, and so does the next snapshot: the last one is enough until then
+      // keep only one snapshot, to free space for the database and the next attempt
       if (['ENOSPC', 'NS_E_DISK'].includes(code)) await this.#prune(1)
       throw error
     } finally {
@@ -224,7 +225,7 @@ export class Mirror {
   }
 }
 
-/** What the lines of a batch say. `more` ends each of them but the last. */
+/** Splits a batch into line bodies. All but the last have `more`. */
 function* partsOf(writes: readonly Write[]): Generator<{ readonly w: readonly unknown[]; readonly more?: true }> {
   let w: unknown[] = []
   let chars = 0

@@ -10,7 +10,7 @@ import { verifiedHead, writeStamped } from './stamps.ts'
 
 const ENTRIES_AT_ONCE = 1000
 
-/** The new database while it is built, and once it is whole and waits for its place. */
+/** Paths of the new database while it is being built, and once it is complete but not yet in place. */
 const buildingAt = (dir: string): string => `${dir}.building`
 const repairedAt = (dir: string): string => `${dir}.repaired`
 
@@ -20,16 +20,15 @@ interface Repaired {
   readonly snapshot: number
   /** batches applied after the snapshot */
   readonly batches: number
-  /** where the damaged database is kept */
+  /** path that the corrupt database was moved to */
   readonly kept: string
 }
 
 /**
- * Builds a new database from the mirror and puts it in the place of the damaged one, which is kept under another name.
- * If this is cut off at any step, one of the two is in place at the next open, and the repair may run again.
- *
- * @throws NS_E_DATA_LOCKED while a node uses the folder
- * @throws NS_E_DATA_CORRUPT when the mirror holds no whole snapshot with the batches after it
+ * Rebuilds the database from the mirror and moves the corrupt one aside. Crash-safe: the next open finds one of the
+ * two, and the repair can be rerun.
+ * @throws NS_E_DATA_LOCKED if a node uses the directory
+ * @throws NS_E_DATA_CORRUPT if no intact snapshot can be replayed to the end
  */
 export async function repairFromMirror(
   dir: string,
@@ -54,12 +53,12 @@ export async function repairFromMirror(
   await removeUnfinished(dir)
   throw new NightshiftError(
     'NS_E_DATA_CORRUPT',
-    `the mirror ${mirrorDir} holds no whole snapshot that can be followed to the end`,
-    { remedy: 'restore the data folder from a backup' }
+    `the mirror ${mirrorDir} holds no intact snapshot that can be replayed to the end`,
+    { remedy: 'restore the data directory from a backup' }
   )
 }
 
-/** Builds a database from a snapshot and the batches after it; undefined when those are damaged. */
+/** Builds a database from a snapshot and the batches after it; undefined if those are corrupt. */
 async function build(
   dir: string,
   { position, entries }: Snapshot,
@@ -88,7 +87,7 @@ async function build(
     return { position: last, batches }
   } catch (error) {
     if (!(error instanceof NightshiftError)) throw syncError(error, dir)
-    log(`snapshot ${position.n} cannot be followed to the end: ${error.message}`)
+    log(`snapshot ${position.n} cannot be replayed to the end: ${error.message}`)
     return undefined
   } finally {
     await level.close()
@@ -103,7 +102,7 @@ async function throwIfUsed(dir: string): Promise<void> {
     await level.close()
   } catch (error) {
     const known = openError(error, dir)
-    // damage is what a repair is for
+    // corruption is expected here
     if (known.code === 'NS_E_DATA_LOCKED') throw known
   }
 }
@@ -117,7 +116,7 @@ async function keepDamaged(dir: string): Promise<string> {
   }
 }
 
-/** Finishes a repair that was cut off after it had taken the damaged database away. */
+/** Completes a repair that was interrupted after moving the corrupt database aside. */
 export async function finishRepair(dir: string, log: (message: string) => void): Promise<void> {
   if (existsSync(dir) || !existsSync(repairedAt(dir))) return
   try {
@@ -125,12 +124,12 @@ export async function finishRepair(dir: string, log: (message: string) => void):
   } catch (error) {
     throw openError(error, dir)
   }
-  log('a repair that had been cut off was finished')
+  log('completed an interrupted repair')
 }
 
-/** Removes what a repair that was cut off has left beside a database. */
+/** Removes the temporary directories of an interrupted repair. */
 export async function removeUnfinished(dir: string): Promise<void> {
-  // from an archive that root has unpacked, a folder in it may be another user's
+  // in an archive unpacked by root, subdirectories may belong to another user
   for (const left of [buildingAt(dir), repairedAt(dir)]) await removeFolder(left, { mayChange: true })
 }
 
@@ -139,7 +138,7 @@ type DatabaseCheck =
   | { readonly state: 'in use' | 'absent' }
   | { readonly state: 'damaged'; readonly why: string }
 
-/** Checks a database as its next open would, and changes nothing. */
+/** Runs the checks of a normal open, without modifying the data. */
 export async function checkDatabase(dir: string): Promise<DatabaseCheck> {
   const level = new Level<string, string>(dir, { keyEncoding: 'utf8', valueEncoding: 'utf8', createIfMissing: false })
   try {

@@ -1,10 +1,12 @@
 import { Database, type ShortageOptions } from './database.ts'
 import { accessError, type Compactable, GroupCommit, openLevel, writeBatch } from './leveldb.ts'
 
-/** A blob is kept under its SHA-256, in hex. */
+/** Blobs are keyed by their hex SHA-256. */
 export const BLOB_KEY = /^[0-9a-f]{64}$/
 
-/** Room of deleted blobs is won back from this on, bytes, once it is this part of the database: all is written anew. */
+/**
+ * Compaction rewrites everything, so it waits until deletions reach both this size and this fraction of the database.
+ */
 const LEAST_DELETED_BYTES = 16 * 1024 * 1024
 const DELETED_PART = 1 / 4
 /** All keys lie between these. */
@@ -15,7 +17,7 @@ export class SmallBlobs {
   readonly #database: Database<Uint8Array>
   readonly #dir: string
   readonly #puts = new GroupCommit<readonly [string, Uint8Array]>(async blobs => await this.#write(blobs))
-  /** of blobs that were deleted, and may still be on the disk */
+  /** deleted since the last compaction */
   #deletedBytes = 0
   #compacting: Promise<void> | undefined
 
@@ -50,14 +52,14 @@ export class SmallBlobs {
   }
 
   /**
-   * Begins to take what was deleted off the disk. LevelDB does so only while more is written, and a worker whose disk
-   * space is used up writes nothing.
+   * Starts a compaction if one is due. LevelDB only compacts as writes arrive, and a worker over its disk quota writes
+   * nothing.
    */
   freeRoom(deletedBytes = 0): void {
     this.#deletedBytes += deletedBytes
     this.#compacting ??= this.#database
       .read(async level => await this.#compact(level as unknown as Compactable))
-      // the next read or write tells what is wrong
+      // the next read or write reports the error
       .catch(() => undefined)
       .finally(() => (this.#compacting = undefined))
   }
@@ -73,7 +75,7 @@ export class SmallBlobs {
   }
 
   async *keys(): AsyncGenerator<string> {
-    // the marker of `sync` is none
+    // skip the marker written by `sync`
     for await (const key of await this.#database.read(level => level.keys())) if (BLOB_KEY.test(key)) yield key
   }
 

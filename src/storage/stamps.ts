@@ -5,11 +5,11 @@ import type { Write } from '../model/services.ts'
 import { addWrites, entriesOf, writeBatch } from './leveldb.ts'
 import { type Position, START } from './mirror-files.ts'
 
-/** Keys of the store itself: they sort before all others. */
+/** Prefix of internal keys, which sort before all others. */
 const OWN = '!store/'
 const HEAD = `${OWN}head`
 const STAMP = `${OWN}batch/`
-/** Stamps kept: far more batches than LevelDB's log ever holds, which is where it may lose some. */
+/** Far more batches than fit in LevelDB's write-ahead log, which is where it can lose them. */
 const STAMPS = 65_536
 
 interface StampedBatch {
@@ -18,8 +18,8 @@ interface StampedBatch {
 }
 
 /**
- * Writes batches so that a later open sees whether LevelDB has lost any: every value gets a checksum, every batch a
- * numbered stamp, and the head names the last one.
+ * Writes batches so that a later open can detect loss: each value gets a checksum, each batch a numbered stamp, and
+ * the head points to the last.
  */
 export async function writeStamped(
   level: Level<string, string>,
@@ -46,8 +46,8 @@ export async function writeStamped(
 }
 
 /**
- * Checks every value and that no stamp is missing. Returns the last batch.
- * @throws NS_E_DATA_CORRUPT saying what is wrong
+ * Verifies all checksums and that no stamp is missing. Returns the head.
+ * @throws NS_E_DATA_CORRUPT
  */
 export async function verifiedHead(level: Level<string, string>, dir: string): Promise<Position> {
   const headText = await level.get(HEAD)
@@ -63,14 +63,14 @@ export async function verifiedHead(level: Level<string, string>, dir: string): P
     if (!key.startsWith(STAMP)) continue
     const n = Number(key.slice(STAMP.length))
     if (stamp !== undefined && n !== stamp + 1) throw corrupt(dir, `batches ${stamp + 1} to ${n - 1} are missing`)
-    if (n === head.n && value !== head.hash) throw corrupt(dir, `batch ${n} is not the one the head names`)
+    if (n === head.n && value !== head.hash) throw corrupt(dir, `batch ${n} does not match the head`)
     stamp = n
   }
   if (stamp !== head.n) throw corrupt(dir, `its head is batch ${head.n}, the last one found is ${stamp ?? 0}`)
   return head
 }
 
-/** The checked entries without stamps and head, as they were when this was called. */
+/** Verified entries as of this call, excluding internal keys. */
 export function storedEntries(level: Level<string, string>): AsyncIterable<readonly [string, string]> {
   const entries = entriesOf(level, {})
   return (async function* () {
@@ -88,19 +88,19 @@ function stampKey(n: number): string {
 
 const CHECKSUM_CHARS = 8
 
-/** A value with the CRC-32 of its key and itself at its end: LevelDB does not check what it reads from its tables. */
+/** Appends a CRC-32 of key and value, because LevelDB does not verify table reads. */
 export function withChecksum(key: string, value: string): string {
   return value + checksum(key, value)
 }
 
 /**
- * The value of a stored text.
- * @throws NS_E_DATA_CORRUPT naming the key when it is not what was written under it
+ * Verifies and strips the checksum.
+ * @throws NS_E_DATA_CORRUPT
  */
 export function checkedValue(key: string, stored: string): string {
   const value = stored.slice(0, -CHECKSUM_CHARS)
   if (stored.length >= CHECKSUM_CHARS && stored.slice(-CHECKSUM_CHARS) === checksum(key, value)) return value
-  throw new NightshiftError('NS_E_DATA_CORRUPT', `what is stored under ${key.slice(0, 200)} is not what was written`)
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `the value stored under ${key.slice(0, 200)} fails its checksum`)
 }
 
 function checksum(key: string, value: string): string {

@@ -6,7 +6,7 @@ import type { BlobRef } from '../model/services.ts'
 import { type AttemptId, attemptKey, type Ran, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
 
-/** The part of an announcement that a worker holds its coordinator to. */
+/** The announced requirements that the worker enforces on the job's tasks. */
 export type Announced = Pick<
   Requirements,
   'platform' | 'network' | 'minCores' | 'minMemoryMiB' | 'minDiskMiB' | 'gpus' | 'gpuCount'
@@ -18,31 +18,30 @@ export interface LeasedTask {
   readonly id: AttemptId
   readonly spec: BlobRef
   readonly input: BlobRef
-  /** when its lease came */
   readonly leasedAtMs: number
   readonly chunkSeed: string
-  /** hex, from its lease */
+  /** commitment to the audit draw, from the lease; hex */
   readonly lotHash: string
-  /** the most it is paid, units */
+  /** maximum pay, units */
   readonly price: bigint
-  /** the time for which it is paid that much, milliseconds */
+  /** run time that `price` covers */
   readonly mostMs?: number
   /**
-   * whose job it is, unless it is the owner's. A member must not harm the coordinator here: the task ends when its pay
-   * does; see `noteFault` and `creditFor`
+   * the member whose job it is; absent for the owner's. To keep a member from damaging the coordinator's standing, the
+   * task is killed when its paid time ends. See `noteFault` and `creditFor`
    */
   readonly member?: string
   /** whose persistent cache it gets, see `cacheUserOf` */
   readonly cacheUser?: string | undefined
-  /** it is beyond the credit of its coordinator, see `lendsExtraRun` */
+  /** exceeds the coordinator's credit limit, see `lendsExtraRun` */
   readonly isExtra?: true
-  /** what the job was announced to need: its task may use nothing else */
+  /** the task may use only what was announced */
   readonly announced: Announced
-  /** the name under which its app was announced */
+  /** announced app name */
   readonly app?: string
-  /** whom its machine time is charged to, see `chargedFor` */
+  /** fair-share key that its run time is charged to, see `chargedFor` */
   readonly charged: string
-  /** the coordinator believes this worker: the result goes there without a commitment before */
+  /** this worker is trusted, so it reveals without committing first */
   readonly showAtOnce?: true
   /** the coordinator allows a warm process */
   readonly warm?: true
@@ -52,50 +51,50 @@ export interface QueuedAttempt extends LeasedTask {
   readonly state: 'QUEUED'
 }
 
-/** The sandbox has it. Like a queued attempt it is lost when the process ends. */
+/** Dispatched to the sandbox. Like a queued attempt, it is not persisted. */
 export interface StartedAttempt extends LeasedTask {
   readonly state: 'RUNNING'
   readonly begunAtMs: number
-  /** machine time charged to its coordinator in advance */
+  /** run time charged in advance */
   readonly chargedMs: number
   readonly contentWait?: ContentWait
 }
 
 /**
- * How long a task has waited for what it needs. After a `moment` it takes no place from those who had less of the
- * machine, and once it is `late` from nobody.
+ * How long a task has waited for its content. After a `moment` it no longer blocks coordinators with lower usage; once
+ * `late` it blocks nobody.
  */
 export type ContentWait = 'moment' | 'late'
 
-/** It has a result, which is kept until the coordinator pays or rejects it. An accepted one waits for its receipt. */
+/** Kept until the coordinator pays for or rejects the result. An accepted one awaits its receipt. */
 export interface FinishedAttempt extends Omit<
   LeasedTask,
   'mostMs' | 'announced' | 'app' | 'showAtOnce' | 'warm' | 'cacheUser'
 > {
-  /** pay for the time it took; once it is accepted, what the coordinator owes for it */
+  /** pay for the actual run time; once accepted, the amount owed */
   price: bigint
   state: 'COMMITTED' | 'REVEALED' | 'ACCEPTED'
   readonly outcome: Outcome
-  /** what its list of files takes in memory, roughly */
+  /** approximate memory size of the file list */
   readonly listBytes: number
   readonly finishedAtMs: number
   /** the coordinator has the commitment */
   acknowledged: boolean
   /** when the commitment was last sent */
   commitSentAtMs?: number
-  /** times the result was shown, since the start of this process; see `Attempts.show` */
+  /** number of reveals since this process started; see `Attempts.markRevealed` */
   shown?: number
-  /** when it was shown last, milliseconds */
+  /** time of the last reveal */
   shownAtMs?: number
-  /** only memory has it, see `isBrief` */
+  /** not persisted, see `isBrief` */
   isUnstored?: true
-  /** since when the coordinator, which accepted the result, no longer knows the attempt */
+  /** when the coordinator, having accepted the result, first reported the attempt as unknown */
   closedAtMs?: number
 }
 
 export type WorkerAttempt = QueuedAttempt | StartedAttempt | FinishedAttempt
 
-/** What came of a task that has a result. */
+/** A finished task's result. */
 export interface Outcome {
   /** hex, see `resultHash` */
   readonly value: string
@@ -103,7 +102,7 @@ export interface Outcome {
   readonly nonce: string
   readonly files: readonly FileRef[]
   readonly ran: Ran
-  /** the list of files as a blob, where it is too long for a message */
+  /** the file list as a blob, if too long for a message */
   readonly fileList?: BlobRef
   readonly usage: Usage
 }
@@ -111,8 +110,8 @@ export interface Outcome {
 const BRIEF_MS = 1000
 
 /**
- * True for a run that costs less to repeat than to keep. An own machine stores no such result while it is on its way:
- * should the machine stop right then, the chunk runs again.
+ * Whether a run is cheaper to repeat than to persist. Own workers keep such results in memory only; after a crash the
+ * chunk reruns.
  */
 export function isBrief({ wallMs }: Usage): boolean {
   return wallMs < BRIEF_MS
@@ -121,7 +120,7 @@ export function isBrief({ wallMs }: Usage): boolean {
 /** Finished attempts, by the same keys as in `WorkerState.attempts`. */
 export const ATTEMPTS = stored('attempt').collection<FinishedAttempt>(withBigints('price'))
 
-/** The key of an attempt here. Two coordinators may use the same ids, so the coordinator is part of it. */
+/** Includes the coordinator, because attempt ids are only unique per coordinator. */
 export function localKey(coordinator: string, id: AttemptId): string {
   return `${coordinator}/${attemptKey(id)}`
 }
@@ -131,16 +130,16 @@ export function isFinished(attempt: WorkerAttempt): attempt is FinishedAttempt {
 }
 
 /**
- * What stays for an attempt, and is let go with it. A lease can name any hash as its specification or as an empty
- * input: these keep nothing, or large content could stay that no limit counts.
+ * The blobs that an attempt pins. The spec and empty inputs are excluded: a lease can name any hash for them, and
+ * could pin large blobs outside every quota.
  */
 export function attemptContent(attempt: WorkerAttempt): readonly BlobRef[] {
   return attempt.input.size === 0 ? resultContent(attempt) : [attempt.input, ...resultContent(attempt)]
 }
 
 /**
- * A stranger can have leases wait for good, and send their inputs in other ways. So these keep only what has come
- * inside of them.
+ * Queued leases of untrusted coordinators pin only inline input. They could otherwise stay queued forever, pinning
+ * large blobs delivered by other means.
  */
 function keepsNothing({ state, charged, coordinator, input }: WorkerAttempt): boolean {
   return state === 'QUEUED' && charged !== coordinator && input.size > LIMITS.inlineBytes
@@ -152,7 +151,7 @@ function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
   return fileList === undefined ? files : [...files, fileList]
 }
 
-/** Finished results that are neither paid nor rejected, of one coordinator as far as they are charged alike. */
+/** Totals of unsettled results, per coordinator, fair-share key and member. */
 export interface KeptResults {
   readonly coordinator: string
   /** see `chargedFor` */
@@ -160,13 +159,13 @@ export interface KeptResults {
   readonly member: string | undefined
   results: number
   resultBytes: number
-  /** what the lists of their files take in memory */
+  /** memory size of their file lists */
   listBytes: number
-  /** their price, units */
+  /** total price, units */
   exposure: bigint
-  /** those beyond the credit */
+  /** runs beyond the credit limit */
   extraRuns: number
-  /** the part of the exposure that is for these, units */
+  /** their share of `exposure`, units */
   extraExposure: bigint
 }
 
@@ -175,7 +174,7 @@ export function noResultsOf({ coordinator, charged, member }: KeptResults | Work
   return { coordinator, charged, member, ...none }
 }
 
-/** @param by 1 for a result that comes, -1 for one that goes */
+/** @param by 1 to add the result, -1 to remove it */
 export function countResult(kept: KeptResults, attempt: FinishedAttempt, by: 1 | -1): void {
   const price = BigInt(by) * attempt.price
   kept.results += by
@@ -188,22 +187,22 @@ export function countResult(kept: KeptResults, attempt: FinishedAttempt, by: 1 |
 }
 
 /**
- * Attempts by `localKey`, in the order of their leases. Their content is counted as they come and go: coordinators ask
- * for one file at a time, of thousands of results or of one with a hundred thousand files.
+ * Attempts by `localKey`, in lease order. Content is reference-counted incrementally, because coordinators request
+ * files one at a time, from thousands of results or from one with 100,000 files.
  */
 export class Attempts extends Map<string, WorkerAttempt> {
-  /** told of each attempt that comes or goes, for the sums of a turn */
+  /** called on every insertion and removal, to update the turn's totals */
   onCount: ((attempt: WorkerAttempt, by: 1 | -1) => void) | undefined
-  /** what each turn needs, apart: a stranger can leave thousands of results here */
+  /** separate index, so that turns do not scan the thousands of results an untrusted peer can leave */
   readonly unfinished = new Map<string, QueuedAttempt | StartedAttempt>()
   readonly kept = new Map<string, KeptResults>()
-  /** finished ones by the hash of what they were given or have made */
+  /** reference counts of finished attempts' inputs and outputs, by hash */
   readonly #needed = new Map<string, number>()
-  /** the others by the hash and size of their input */
+  /** reference counts of unfinished attempts' inputs, by hash and size */
   readonly #awaited = new Map<string, number>()
-  /** those whose result was shown by the hash of what they made, by coordinator */
+  /** reference counts of revealed outputs, by coordinator and hash */
   readonly #shown = new Map<string, Map<string, number>>()
-  /** finished ones by whom they are charged to and by their input, and the bytes of these inputs for each of those */
+  /** finished attempts' inputs per fair-share key: reference counts and deduplicated bytes */
   readonly #inputs = new Map<string, number>()
   readonly #inputBytes = new Map<string, number>()
 
@@ -227,7 +226,7 @@ export class Attempts extends Map<string, WorkerAttempt> {
     this.#sum(attempt, 1)
   }
 
-  /** Notes that a result is shown to its coordinator, which can fetch the content from then on. */
+  /** Records a reveal, which authorizes the coordinator to fetch the result's content. */
   show(attempt: FinishedAttempt, now: number): void {
     if (attempt.shown === undefined) this.#countShown(attempt, 1)
     attempt.shown = (attempt.shown ?? 0) + 1
@@ -235,22 +234,22 @@ export class Attempts extends Map<string, WorkerAttempt> {
   }
 
   /**
-   * True for content that an attempt here needs, or has made.
-   * @param size its true one. Leases count only with it: they could keep large content, and reserve a byte for it
+   * Whether any attempt references this blob.
+   * @param size its actual size. A lease must match it, or it could pin a large blob while declaring one byte
    */
   need(sha256: string, size?: number): boolean {
     return this.#needed.has(sha256) || (size !== undefined && this.#awaited.has(sizedKey({ sha256, size })))
   }
 
   /**
-   * True for content of results that a coordinator was shown. No peer is given anything else: an app can tell it the
-   * hash of a result, and with the files it would need neither to ask for the result nor to pay for it.
+   * Whether a blob belongs to a result revealed to this coordinator. Nothing else is served: an app can leak its
+   * result's hash, letting the coordinator fetch it without requesting or paying for it.
    */
   shownTo(coordinator: string, sha256: string): boolean {
     return this.#shown.get(coordinator)?.has(sha256) === true
   }
 
-  /** Bytes of the inputs that stay for results which are charged alike, each once. */
+  /** Deduplicated size of the inputs pinned by one fair-share key's results. */
   keptInputBytes(charged: string): number {
     return this.#inputBytes.get(charged) ?? 0
   }

@@ -4,7 +4,7 @@ import { reasonFromWire } from '../protocol/codec.ts'
 import type { Announce, Message, RoundResult } from '../protocol/control.ts'
 import type { AuctionView, WorkerState } from './state.ts'
 
-/** Remembers an announcement and its answer, one record for each job. */
+/** Records an announcement and the response, one entry per job. */
 export function rememberAuction(
   { auctions }: WorkerState,
   coordinator: string,
@@ -29,7 +29,7 @@ export function rememberAuction(
 
 const OUTCOMES = ['won', 'lost', 'unneeded'] as const
 
-/** Remembers what came of a bid. A result of a round without a bid is ignored. */
+/** Records a bid's outcome. Ignores rounds in which this worker did not bid. */
 export function onRoundResult(
   { auctions }: WorkerState,
   coordinator: string,
@@ -39,7 +39,7 @@ export function onRoundResult(
   const known = auctions.get(key)
   const state = OUTCOMES.find(one => one === outcome)
   if (known?.bid === undefined || known.round !== round || state === undefined) return
-  // reports print it between their own words
+  // allowlist the term: reports print it verbatim
   const isTerm = SCORE_TERMS.some(one => one === term)
   auctions.set(key, {
     ...known,

@@ -12,10 +12,10 @@ import { type Allowance, allowanceOf, type OwnerCommand, unlimited } from './own
 import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
 import type { Machine, OwnerNews, WorkerState, WorkerTurn } from './state.ts'
 
-/** What the owner said by hand. */
+/** The owner's manual override. */
 export const OWNER_COMMAND = stored('owner-command').value<OwnerCommand>()
 
-/** The owner changed the rules or gave a command, or the use of the machine has changed. */
+/** Applies new owner rules, a manual command or updated machine usage. */
 export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNews): void {
   const { owner } = turn.state
   if (rules !== undefined) owner.rules = rules
@@ -33,12 +33,12 @@ export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNew
   if (rules !== undefined) applyCoordinatorLists(turn)
 }
 
-/** Until then an honest coordinator may be about to ask for a result, milliseconds. */
+/** An honest coordinator may still request a result younger than this. */
 const OLD_MS = 600_000
 
 /**
- * Leases that came at once can leave more results than there is room for, and those that are never decided on would
- * keep all others out for a day. The host that has most loses them first.
+ * Evicts old unsettled results when the disk quota is nearly used, largest host first. Concurrent leases can overshoot
+ * the quota, and undecided results would block other work for a day.
  */
 function freeDisk(turn: WorkerTurn): void {
   const { attempts, owner } = turn.state
@@ -48,7 +48,7 @@ function freeDisk(turn: WorkerTurn): void {
   const results = [...attempts.values()]
     .filter(isFinished)
     .filter(it => it.charged !== it.coordinator && turn.now - it.finishedAtMs >= OLD_MS)
-  // an input stays as long as the results that were made of it
+  // an input's size is split among the results that pin it
   const sharing = countsOf(results.flatMap(({ input }) => (input.size === 0 ? [] : input.sha256)))
   const bytesOf = ({ outcome, input }: FinishedAttempt): number =>
     (outcome.usage.outputBytes ?? 0) + input.size / (sharing.get(input.sha256) ?? 1)
@@ -64,10 +64,10 @@ function freeDisk(turn: WorkerTurn): void {
 }
 
 /**
- * Gives tasks of strangers back whose content is late. The shares of several hosts can add up to more than there is,
- * their last byte may never come, and new leases can take the place of old ones. So only the host that expects least
- * goes on: its inputs and apps alone cannot fill the disk.
- * @param afterMs how long that one may go on
+ * Returns untrusted leases whose content is late. Several hosts' shares can exceed the quota, and they can stall
+ * transfers forever or keep renewing them with new leases. Only the host expecting the fewest bytes continues, since
+ * it cannot fill the disk alone.
+ * @param afterMs how long that host's tasks may continue
  */
 function giveUpContent(turn: WorkerTurn, afterMs: number): void {
   const late = [...turn.state.attempts.unfinished.values()]
@@ -76,15 +76,15 @@ function giveUpContent(turn: WorkerTurn, afterMs: number): void {
   const expected = new Shares()
   for (const { charged, input } of late) expected.add(charged, input.size)
   const [least] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))
-  const why = reason('BUSY', 'the disk space here is used up, and its content has not come yet')
+  const why = reason('BUSY', 'the disk quota is exhausted and its content has not arrived')
   for (const attempt of late)
     if (attempt.charged !== least?.charged || turn.now - attempt.begunAtMs >= afterMs)
       giveBackLease(turn, localKey(attempt.coordinator, attempt.id), attempt, why)
 }
 
 /**
- * Works out what may run now. The clock alone can change that: hours begin and end, and pauses run out. Returns true
- * when it changed; coordinators were told then.
+ * Recomputes the allowance, which also changes with time as schedules and pauses expire. If it changed, notifies
+ * coordinators and returns true.
  */
 export function updateAllowance(turn: WorkerTurn): boolean {
   const { owner, draining } = turn.state
@@ -93,15 +93,15 @@ export function updateAllowance(turn: WorkerTurn): boolean {
     owner.rules === undefined
       ? unlimited(owner.capacity)
       : allowanceOf(owner.rules, owner.capacity, owner.seen, owner.command, turn.now, before)
-  // a worker that shuts down would wait in vain for suspended tasks, so it gives them back
+  // suspended tasks would never finish during a drain, so release them
   owner.allowance = allowed.suspended && draining !== undefined ? { ...allowed, release: true } : allowed
   if (owner.allowance.takesWork && !canRunSlowly(turn.state)) {
-    const why = `${owner.allowance.cores} cores may be used, and an app gets a part of a core on Linux only`
+    const why = `${owner.allowance.cores} cores may be used, and fractional cores are supported on Linux only`
     owner.allowance = { ...owner.allowance, takesWork: false, reason: reason('CORES_TOO_FEW', why) }
   }
   if (isSame(before, owner.allowance)) return false
   const { takesWork, suspended, reason: why } = owner.allowance
-  // a pause may be short, and the sandbox itself gives back what waits through a long one
+  // not while suspended: the pause may be short, and the sandbox returns tasks itself after a long one
   if (!takesWork && !suspended) withdrawWaiting(turn, () => why)
   turn.effect({ kind: 'allow', allowance: { ...owner.allowance, runShare: runShareOf(turn.state) } })
   if (!takesWork && why !== undefined) giveBackQueued(turn, () => why)
@@ -111,7 +111,7 @@ export function updateAllowance(turn: WorkerTurn): boolean {
   return true
 }
 
-/** Where a sandbox that rests could outlive its node, none does. */
+/** Throttling suspends sandboxes, which could then outlive their node except on Linux. */
 function canRunSlowly(state: WorkerState): boolean {
   return runShareOf(state) === 1 || state.machine.hardware.platform === 'linux'
 }
@@ -128,12 +128,12 @@ const NOTICED = [
   'scheduleChangesAt'
 ] as const
 
-/** True when sandboxes and coordinators would notice no difference. The words of the reason do not count. */
+/** Compares the fields that affect sandboxes and coordinators, ignoring the reason's text. */
 function isSame(a: Allowance, b: Allowance): boolean {
   return a.reason?.code === b.reason?.code && NOTICED.every(name => a[name] === b[name])
 }
 
-/** Declines leases that have not begun, where there is a reason, so that other workers get them. */
+/** Declines the queued leases for which `whyNot` returns a reason. */
 function giveBackQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
   for (const [key, attempt] of turn.state.attempts) {
     const why = attempt.state === 'QUEUED' ? whyNot(attempt) : undefined
@@ -141,7 +141,7 @@ function giveBackQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason |
   }
 }
 
-/** The same for those that the sandbox has in advance: up to 16 for each slot, and each could take a day. */
+/** The same for tasks dispatched ahead to the sandbox: up to 16 per slot, each possibly a day long. */
 function withdrawWaiting(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
   for (const [key, attempt] of turn.state.attempts.unfinished) {
     const why = attempt.state === 'RUNNING' ? whyNot(attempt) : undefined
@@ -150,8 +150,8 @@ function withdrawWaiting(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason 
 }
 
 /**
- * Rejects the coordinators that the owner no longer wants: the worker finishes what it began for them, reveals it and
- * is paid. Greets those that the owner wants again.
+ * Applies the owner's allow and deny lists. Started work for a denied coordinator is still finished, revealed and
+ * paid. Newly allowed ones get a new handshake.
  */
 function applyCoordinatorLists(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
@@ -159,20 +159,20 @@ function applyCoordinatorLists(turn: WorkerTurn): void {
     if (why !== undefined && view.admitted) rejectCoordinator(turn, view, why)
     else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') greetAfterRejection(turn, view)
   }
-  // also those of a coordinator that is away, and those of an app that is denied now
+  // also covers disconnected coordinators and newly denied apps
   const whyNot = ({ coordinator, app }: LeasedTask): Reason | undefined =>
     coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
   giveBackQueued(turn, whyNot)
   withdrawWaiting(turn, whyNot)
 }
 
-/** Smaller changes of the free disk space are not told to coordinators. */
+/** Smaller changes in free disk space are not reported to coordinators. */
 const DISK_STEP_MIB = 64
 const DISK_STEP_SHARE = 0.1
-/** Smaller changes of the bandwidth are not told either. */
+/** The same for bandwidth. */
 const BANDWIDTH_STEP_SHARE = 0.25
 
-/** The machine has changed. Coordinators hear of large changes at once, and of small ones with the next offer. */
+/** Applies a hardware update and sends new offers, if the change is significant. */
 export function onMachine(turn: WorkerTurn, news: Partial<Machine>): void {
   const { state } = turn
   const next = { ...state.machine, ...news }
@@ -197,19 +197,19 @@ function differs(before: Machine, next: Machine): boolean {
   )
 }
 
-/** The worker takes no new work from now on: it stops, or its owner wants it to finish what runs. */
+/** Stops taking new work, for shutdown or at the owner's request. */
 export function onDrain(turn: WorkerTurn, stops: boolean): void {
   const { state } = turn
   state.draining = stops ? 'stopping' : (state.draining ?? 'asked')
   for (const peer of state.coordinators.keys()) turn.send(peer, { drain: {} })
   const why = drainingReason(state.draining)
   giveBackQueued(turn, () => why)
-  // one that stops ends them soon in any case
+  // a shutdown cancels them soon anyway
   if (!stops) withdrawWaiting(turn, () => why)
   updateAllowance(turn)
 }
 
-/** The owner wants it to work again. A process that is about to end cannot. */
+/** Cancels a drain requested by the owner. A shutdown cannot be cancelled. */
 function endDrain(turn: WorkerTurn): void {
   if (turn.state.draining !== 'asked') return
   delete turn.state.draining

@@ -19,8 +19,7 @@ import { type AwaitedPrice, type PriceAnswer, questionFor, scriptTrouble } from 
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 /**
- * Answers an announced job with a sealed bid, or with the reason why there is none. Where the owner's price script says
- * the price, the answer comes later.
+ * Responds to an announcement with a sealed bid or a reason for not bidding. Deferred if the price script must run.
  */
 export function onAnnounce(turn: WorkerTurn, peer: string, announce: Announce): void {
   if (answerWithoutScript(turn, peer, announce)) return
@@ -31,7 +30,7 @@ export function onAnnounce(turn: WorkerTurn, peer: string, announce: Announce): 
   declineToBid(turn, peer, announce, reason('PRICE_SCRIPT_FAILED', why))
 }
 
-/** Answers where the price script is not needed. True when it did. */
+/** Responds if the price script is not needed. Returns whether it did. */
 function answerWithoutScript(turn: WorkerTurn, peer: string, announce: Announce): boolean {
   const obstacle = obstacleTo(turn.state, peer, announce, turn.now)
   const price = ownPrice(turn.state, needsOf(announce), announce.workMs)
@@ -40,7 +39,7 @@ function answerWithoutScript(turn: WorkerTurn, peer: string, announce: Announce)
   return obstacle !== undefined || price !== undefined
 }
 
-/** Asks the price script about the jobs that wait, as many at a time as it may be asked. */
+/** Runs the price script for queued jobs, up to its concurrency limit. */
 function askNext(turn: WorkerTurn): void {
   const { priceQueue } = turn.state
   for (let next = priceQueue.next(); next !== undefined; next = priceQueue.next()) askAbout(turn, next)
@@ -50,9 +49,9 @@ function askAbout(turn: WorkerTurn, awaited: AwaitedPrice): void {
   const { state } = turn
   const { coordinator, announce, since } = awaited
   const rules = priceRules(state)
-  // much may have changed while the job waited
+  // recheck: conditions may have changed while queued
   if (answerWithoutScript(turn, coordinator, announce)) return
-  // the round would be over before the answer
+  // the round would end before the script returns
   if (turn.now - since > ROUND_MS - rules.scriptMs) {
     const why = 'the price script was busy with other jobs; the next round asks again'
     return declineToBid(turn, coordinator, announce, reason('PRICE_SCRIPT_FAILED', why))
@@ -60,7 +59,7 @@ function askAbout(turn: WorkerTurn, awaited: AwaitedPrice): void {
   turn.effect({ kind: 'price', question: questionFor(rules, state.priceQueue.ask(awaited), coordinator, announce) })
 }
 
-/** The owner's price script has answered, or failed. */
+/** Handles the price script's result or failure. */
 export function onPriced(turn: WorkerTurn, key: string, answer: PriceAnswer): void {
   const awaited = turn.state.priceQueue.answered(key)
   if (awaited === undefined) return
@@ -79,7 +78,7 @@ function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, 
   delete state.priceTrouble
   if (answer.kind === 'no')
     return declineToBid(turn, coordinator, announce, reason('PRICE_REFUSED', `its owner says no: ${answer.why}`))
-  // much may have changed while the script ran
+  // recheck: conditions may have changed while the script ran
   const obstacle = obstacleTo(state, coordinator, announce, turn.now)
   if (obstacle !== undefined) return declineToBid(turn, coordinator, announce, obstacle)
   bidAt(turn, coordinator, announce, bounded(priceRules(state), answer.price, announce.workMs))
@@ -89,7 +88,7 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   const { state } = turn
   const { jobId, round, maxPrice, member } = announce
   const charged = chargedFor(state, peer)
-  // as the lease will be judged: a coordinator must know who can check a result, and takes a bid for a yes
+  // apply the same credit check as the lease will: coordinators rely on bids to know who can verify a result
   const usual = priceFor(price, announce.workMs, Math.ceil(state.queue.runMs(charged)))
   const why = price > maxPrice ? priceTooHigh(price, maxPrice) : unfairTo(state, peer, turn.now)
   if (why !== undefined) return declineToBid(turn, peer, announce, why)
@@ -105,7 +104,7 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
 }
 
-/** After a bid: where there is one too many, the coordinator with most, of the host with most, loses its oldest. */
+/** Enforces the global bid limit: evicts the oldest bid of the largest coordinator on the largest host. */
 function keepFewBids(state: WorkerState): void {
   const others = [...state.coordinators.values()].filter(({ peer }) => coordinatorPolicy(state, peer).enforcesQuotas)
   if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MOST_BIDS_IN_ALL) return
@@ -116,7 +115,7 @@ function keepFewBids(state: WorkerState): void {
   largest?.bids.delete(oldest)
 }
 
-/** @param told what the coordinator hears, where the owner sees more */
+/** @param publicReason sent to the coordinator when `why` has details for the owner only */
 export function declineToBid(turn: WorkerTurn, peer: string, announce: Announce, why: Reason, told = why): void {
   const { jobId, round } = announce
   turn.state.coordinators.get(peer)?.bids.delete(jobId)
@@ -130,25 +129,25 @@ function answer(turn: WorkerTurn, peer: string, announce: Announce, kept: Messag
 
 /** A bid may be accepted for this long. */
 const BID_TTL_MS = 60_000
-/** Leases hold to a bid for longer: the coordinator counts from when it came, and may have another round open. */
+/** Longer than the TTL: the coordinator counts from receipt, and may have another round open. */
 const HONOURED_MS = 2 * BID_TTL_MS
-/** Bids remembered for each connected coordinator, one for a job. */
+/** Per connected coordinator, one per job. */
 export const MOST_BIDS = LIMITS.bidsPerCoordinator
-/** The same for all but the owner's together. Each can take 3 KiB, and hundreds of strangers can be connected. */
+/** Across all untrusted coordinators. A bid takes up to 3 KiB, and hundreds can be connected. */
 const MOST_BIDS_IN_ALL = LIMITS.bids
-/** Leases that wait here for each slot at most. The worker declines more. */
+/** Further leases are declined. */
 export const MAX_QUEUED_PER_SLOT = 128
 
 /**
- * A lease may pay at most so many times the rate of the bid. Money that a coordinator makes itself costs it nothing,
- * and one that has paid much is trusted with more work.
+ * Caps a lease's rate relative to the bid. A coordinator mints its own money, so it could otherwise overpay to inflate
+ * its credit limit.
  */
 const MOST_BIDS_PAID = 4n
 
 /**
- * Why a lease is not what this worker bid for; undefined when it is. Bids end with the connection and with the process:
- * the next auction round brings another.
- * @param leased leases of the same job that are here already
+ * Why a lease does not match this worker's bid, if so. Bids do not survive a disconnect or restart; the next round
+ * renews them.
+ * @param leased number of this job's leases already held
  */
 export function bidProblem(
   state: WorkerState,
@@ -159,7 +158,7 @@ export function bidProblem(
 ): Reason | undefined {
   const bid = state.coordinators.get(coordinator)?.bids.get(attempt?.jobId ?? '')
   if (bid === undefined || now - bid.at > HONOURED_MS)
-    return reason('BUSY', 'no bid of this worker for the job stands at the moment: it answers the next auction round')
+    return reason('BUSY', 'this worker has no current bid for the job: it will bid in the next auction round')
   const least = mostMs === undefined ? undefined : priceFor(bid.price, bid.announce.workMs, mostMs)
   if (least === undefined || price < least || price < bid.price) {
     const text =
@@ -167,25 +166,25 @@ export function bidProblem(
       `the bid was ${formatByc(bid.price)} BYC for ${bid.announce.workMs} ms`
     return reason('NOT_AS_BID', text)
   }
-  // a job that is announced to take no time was priced as one of a millisecond
+  // a zero work estimate was priced as 1 ms
   if (price * BigInt(Math.max(1, Math.ceil(bid.announce.workMs))) > MOST_BIDS_PAID * bid.price * BigInt(mostMs ?? 1))
     return reason('NOT_AS_BID', `the lease pays more than ${MOST_BIDS_PAID} times what was bid`)
   if (leased >= Math.max(1, bid.slots) * MAX_QUEUED_PER_SLOT)
     return reason('BUSY', `${leased} leases of the job are here already, and the bid was for ${bid.slots} at a time`)
   const obstacle = obstacleTo(state, coordinator, bid.announce, now)
   if (obstacle === undefined || OWNER_CODES.some(code => code === obstacle.code)) return obstacle
-  // what the machine lacks at the moment says nothing of the chunk
-  return reason('BUSY', `not any more since the bid: ${obstacle.text}`)
+  // report BUSY: a temporary shortage here is not the chunk's fault
+  return reason('BUSY', `conditions changed since the bid: ${obstacle.text}`)
 }
 
-/** An offer stands this long. It is renewed three times within. */
+/** Offers are renewed three times per TTL. */
 export const OFFER_TTL_MS = 180_000
-/** The least time between two offers to a coordinator that differ only in its share. */
+/** Minimum interval between offers that differ only in the coordinator's share. */
 const SHARE_OFFER_MS = 1000
 
 export const LAST_OFFER_SEQ = stored('last-offer-seq').value<number>()
 
-/** Sends a coordinator what this machine has. Offers are numbered, so that a late one never replaces a newer one. */
+/** Sends an offer. Its sequence number keeps a delayed offer from replacing a newer one. */
 export function sendOffer(turn: WorkerTurn, peer: string): void {
   const { state } = turn
   const suspended = whyNoNewWork(state)
@@ -210,7 +209,7 @@ export function sendOffers(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) if (view.admitted) sendOffer(turn, view.peer)
 }
 
-/** At each tick: tells coordinators whose share of the slots has changed. */
+/** On each tick, sends an offer to coordinators whose slot share changed. */
 export function offerChangedShares(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (!view.admitted || view.offered === undefined || turn.now - view.offered.at < SHARE_OFFER_MS) continue
@@ -218,19 +217,19 @@ export function offerChangedShares(turn: WorkerTurn): void {
   }
 }
 
-/** Tasks at a time that a coordinator may count on at the moment. */
+/** Slots currently available to a coordinator. */
 function slotsFor(turn: WorkerTurn, coordinator: string): number {
   const { state } = turn
   const slots = whyNoNewWork(state) === undefined ? Math.min(state.config.slots, state.owner.allowance.tasks) : 0
   return shareOf(turn, slots, coordinator)
 }
 
-/** A coordinator that announced a job counts as one that has work for this long. */
+/** A coordinator counts as having demand for this long after an announcement. */
 const ANNOUNCED_MS = 5000
 
 /**
- * Tasks at a time that a coordinator may count on: all slots while it alone has work; while others have work too, an
- * equal share and what they leave of theirs. Strangers on one host count as one.
+ * A coordinator's max-min fair share of the slots: an equal share plus whatever others leave unused. Untrusted
+ * coordinators on one host count as one.
  */
 export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordinator: string): number {
   const wants = new Map<string, number>()
@@ -244,7 +243,7 @@ export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordi
   }
   if (slots === 0 || wants.size <= 1) return slots
   const equal = Math.ceil(slots / wants.size)
-  // a coordinator that has used up its share, or has yet to begin, could use the whole machine
+  // assume unlimited demand if the share is saturated or nothing has started yet
   for (const [peer, count] of wants) if (count >= equal || count === 0) wants.set(peer, slots)
   return Math.max(equal, equalShares(slots, wants).get(own) ?? 0)
 }

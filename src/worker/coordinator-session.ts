@@ -21,14 +21,16 @@ import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 const HEARTBEAT_MS = 3000
 /**
- * How much later it comes without a lease to renew. A coordinator asks who was silent for 10 s whether it is there,
- * which costs more.
+ * Extra heartbeat delay when there is no lease to renew. The total stays under 10 s, after which a coordinator sends a
+ * more expensive probe.
  */
 const IDLE_MS = 5000
-/** A coordinator that does not settle is asked again after this time. */
+/** Retry interval for settlement requests. */
 const SETTLE_REQUEST_MS = 10_000
 
-/** A coordinator has connected. The worker greets it, and works for it once both agree on what happened before. */
+/**
+ * Starts the resume handshake with a newly connected coordinator. Its work is refused until both agree on past state.
+ */
 export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string): void {
   const { enforcesQuotas } = coordinatorPolicy(turn.state, peer)
   const view: CoordinatorView = {
@@ -45,16 +47,14 @@ export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string
   greet(turn, view)
 }
 
-/**
- * Sends what this worker has of a coordinator: live attempts, the highest receipt, and the start it last agreed with.
- */
+/** Sends the resume message: live attempts, the highest receipt and the last agreed incarnation. */
 function greet(turn: WorkerTurn, view: CoordinatorView): void {
   const { channel, agreedStart } = recordOf(turn.state, view.peer)
   const receipt = highest(channel)
   turn.send(view.peer, {
     resume: {
       ...turn.state.extension?.resumeFields(view.peer),
-      // heartbeats name the other results
+      // heartbeats list the rest
       live: liveAttempts(turn.state, view.peer).slice(0, MOST_NAMED),
       ...(receipt === undefined ? {} : { receipt: receiptToWire(receipt) }),
       ...(agreedStart === undefined ? {} : { seen: incarnationToWire(agreedStart) })
@@ -62,12 +62,12 @@ function greet(turn: WorkerTurn, view: CoordinatorView): void {
   })
 }
 
-/** Attempts that one message names: a member can leave more results here than fit into it. */
+/** A member can leave more results here than fit in one message. */
 const MOST_NAMED = 4096
 
 /**
- * Attempts a coordinator may still want. An accepted one only waits for its receipt. First come those of which it knows
- * no result: it takes them for lost when a greeting does not name them.
+ * Attempts that the coordinator may still want, which excludes accepted ones. Those with no result known to it come
+ * first, because it considers them lost if the resume message omits them.
  */
 function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
   const rank = (attempt: WorkerAttempt): number => (isFinished(attempt) ? 1 + Number(attempt.acknowledged) : 0)
@@ -78,18 +78,18 @@ function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
 }
 
 /**
- * A coordinator may say this often which start it is: each time costs a signature and a write, and has all commitments
- * repeated. It may need a second start at once, and hardly a third.
+ * Rate limit on incarnation claims: each costs a signature check, a write and resending all commitments. A coordinator
+ * may need two in a row, rarely three.
  */
 const START_EVERY_MS = 5000
 const STARTS_AT_ONCE = 2
 
-/** The coordinator answers the greeting. The worker admits it if both agree, and repeats its commitments. */
+/** Completes the handshake: admits the coordinator if both agree, and resends commitments. */
 export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: ResumeReply): void {
   const { state } = turn
   const { peer } = view
   if (view.admitted && isSameStart(state, peer, reply)) {
-    // a second or late answer: what it says of receipts may be out of date
+    // duplicate or late reply: its receipt state may be stale
     for (const attempt of reply.drop) onRecall(turn, peer, attempt)
     return
   }
@@ -111,7 +111,7 @@ export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: Re
   for (const attempt of state.attempts.values()) {
     if (attempt.coordinator !== peer || !isFinished(attempt) || attempt.state === 'ACCEPTED') continue
     sendCommit(turn, attempt)
-    // heartbeats repeat the others, as far as they are not acknowledged
+    // heartbeats resend the remaining unacknowledged ones
     if (++repeated === MOST_REPEATED) return
   }
 }
@@ -120,7 +120,7 @@ function hasResultsOf({ attempts }: WorkerState, peer: string): boolean {
   return [...attempts.values()].some(attempt => attempt.coordinator === peer && isFinished(attempt))
 }
 
-/** True when the answer comes from the start of the coordinator that this worker last agreed with. */
+/** Whether the reply is from the last agreed incarnation. */
 function isSameStart(state: WorkerState, peer: string, { claim }: ResumeReply): boolean {
   const { agreedStart } = recordOf(state, peer)
   return (
@@ -129,16 +129,16 @@ function isSameStart(state: WorkerState, peer: string, { claim }: ResumeReply): 
 }
 
 /**
- * Checks that the answer comes from the latest start of the coordinator, and that its ledger knows every receipt it
- * signed to this worker. Remembers the start if so; otherwise returns the problem.
+ * Checks that the reply is from the coordinator's latest incarnation and that its ledger has every receipt issued to
+ * this worker. Records the incarnation, or returns the problem.
  */
 function agreeOnStart(turn: WorkerTurn, peer: string, reply: ResumeReply): Reason | undefined {
   const { agreedStart, channel, proof } = recordOf(turn.state, peer)
   if (proof !== undefined) return equivocationReason(peer)
-  if (reply.claim === undefined) return reason('CLAIM_INVALID', 'it does not say which start of the coordinator it is')
+  if (reply.claim === undefined) return reason('CLAIM_INVALID', 'its reply has no incarnation claim')
   const start = incarnationFromWire(reply.claim)
   if (!incarnationIsValid(peer, start, turn.state.signer))
-    return reason('CLAIM_INVALID', 'what it says of its start is not signed by it')
+    return reason('CLAIM_INVALID', 'its incarnation claim has an invalid signature')
   const stale = takeoverProblem(agreedStart, start)
   if (stale !== undefined) return stale
   const { seq, hash, cumulative } = channel
@@ -147,7 +147,7 @@ function agreeOnStart(turn: WorkerTurn, peer: string, reply: ResumeReply): Reaso
     return reason(
       'COORDINATOR_BEHIND',
       `its ledger knows receipt ${reply.receiptSeq} to this worker, it has signed receipt ${seq} for ` +
-        `${formatByc(cumulative)} BYC${isOtherReceipt ? ' with another content' : ''}: it is an old copy, or was lost`
+        `${formatByc(cumulative)} BYC${isOtherReceipt ? ' with different content' : ''}: it is an old copy, or was lost`
     )
   }
   saveRecord(turn, peer, { agreedStart: start })
@@ -159,7 +159,7 @@ export function equivocationReason(coordinator: string): Reason {
   return reason('EQUIVOCATION', `${coordinator} has signed receipts that contradict each other; the proof is kept here`)
 }
 
-/** From now on the worker takes only receipts from this coordinator, and tells it why. */
+/** Sends a refusal. Afterwards only receipts are accepted from this coordinator. */
 export function rejectCoordinator(turn: WorkerTurn, view: CoordinatorView, why: Reason): void {
   const { agreedStart } = recordOf(turn.state, view.peer)
   const isNews = view.rejection?.text !== why.text
@@ -171,21 +171,18 @@ export function rejectCoordinator(turn: WorkerTurn, view: CoordinatorView, why: 
   if (isNews) turn.warn(`coordinator rejected: ${why.text}`, { coordinator: view.peer, code: why.code })
 }
 
-/** The reason for a rejection is gone: the worker greets the coordinator as if it had just connected. */
+/** Restarts the handshake once the cause of a rejection is gone. */
 export function greetAfterRejection(turn: WorkerTurn, view: CoordinatorView): void {
   view.rejection = reason('NOT_AGREED', 'the coordinator has yet to answer')
   greet(turn, view)
 }
 
-/** The owner wants no more work of this coordinator. The worker still reveals its results, and is paid for them. */
+/** Whether the owner has denied this coordinator. Existing results are still revealed and paid. */
 export function onlyFinishesFor(view: CoordinatorView): boolean {
   return view.rejection?.code === 'OWNER_DENIES'
 }
 
-/**
- * At each tick: greets coordinators again that said too often which start they are. Their last word was not taken, and
- * may be out of date by now.
- */
+/** On each tick, retries handshakes whose reply was dropped by the rate limit and may now be stale. */
 export function greetAgain(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (view.greetAgainMs === undefined || turn.now < view.greetAgainMs) continue
@@ -194,7 +191,7 @@ export function greetAgain(turn: WorkerTurn): void {
   }
 }
 
-/** At each tick: disconnects coordinators that owe too much, and greets those that have paid since. */
+/** On each tick, disconnects coordinators that owe too much and resumes with those that have paid. */
 export function endRejections(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (view.hangUp === true) {
@@ -205,7 +202,7 @@ export function endRejections(turn: WorkerTurn): void {
   }
 }
 
-/** At each tick: sends the heartbeats, greetings and offers that are due. */
+/** On each tick, sends the heartbeats, resume messages and offers that are due. */
 export function sendHeartbeats(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     const { peer } = view
@@ -229,18 +226,19 @@ export function sendHeartbeats(turn: WorkerTurn): void {
   }
 }
 
-/** A greeting or its answer may have been lost. */
+/** The resume message or its reply may have been lost. */
 function repeatGreeting(turn: WorkerTurn, view: CoordinatorView): void {
   if (view.rejection !== undefined || view.nextHeartbeatMs > turn.now) return
   view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
   greet(turn, view)
 }
 
-/** Commitments repeated at a time. A coordinator that never acknowledges any can have thousands here. */
+/** Per round of resends. A coordinator that never acknowledges can accumulate thousands. */
 const MOST_REPEATED = 1000
 
 /**
- * A commitment that is not acknowledged by the next heartbeat was lost, or the coordinator died before it stored it.
+ * Resends commitments not acknowledged within a heartbeat: they were lost, or the coordinator crashed before storing
+ * them.
  */
 function repeatCommits(turn: WorkerTurn, peer: string): void {
   let repeated = 0
@@ -252,7 +250,10 @@ function repeatCommits(turn: WorkerTurn, peer: string): void {
   }
 }
 
-/** At each tick: asks coordinators to settle whose results take credit or room, and rejects those that owe too much. */
+/**
+ * On each tick, requests settlement from coordinators low on credit or storage quota, and rejects those that owe too
+ * much.
+ */
 export function watchCredit(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     if (!view.admitted) continue
@@ -272,7 +273,7 @@ export function watchCredit(turn: WorkerTurn): void {
   }
 }
 
-/** @param apart a member with a credit of their own, see `creditFor` */
+/** @param apart a member with a separate credit line, see `creditFor` */
 function needsPay(turn: WorkerTurn, coordinator: string, apart: string | undefined): boolean {
   return [...new Set([undefined, apart])].some(member => {
     const { exposure, extraExposure, limit } = creditFor(turn, coordinator, member)

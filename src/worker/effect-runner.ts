@@ -26,15 +26,14 @@ interface EffectServices {
   readonly executors: ReadonlyMap<string, Executor>
   readonly hook: TaskHook
   readonly log: Logger
-  /** whether an attempt needs this content now, see `Attempts.need` */
+  /** whether an attempt references this blob */
   readonly isNeeded: (sha256: string, size?: number) => boolean
   readonly post: (event: WorkerEvent) => void
 }
 
-/** Files that are deleted at a time. */
 const DELETED_AT_ONCE = 32
 
-/** Carries out what turns decide: sends messages, runs and cancels tasks, deletes content. */
+/** Executes a turn's effects: sends messages, runs and cancels tasks, deletes content. */
 export class WorkerEffectRunner {
   readonly #services: EffectServices
   readonly #notes: NoteLog
@@ -55,7 +54,7 @@ export class WorkerEffectRunner {
     for (const effect of turn.effects) this.#runEffect(effect)
   }
 
-  /** Small results travel inside the reveal, so that the coordinator need not fetch them. */
+  /** Inlines small results in the reveal, saving the coordinator a fetch. */
   async #addInlineContent(message: Message): Promise<void> {
     const files = message.reveal?.files ?? []
     const total = files.reduce((sum, file) => sum + (file.content?.size ?? 0), 0)
@@ -105,7 +104,7 @@ export class WorkerEffectRunner {
     this.#tasks.set(key, { abort, done })
   }
 
-  /** A coordinator can let a million files go at once: to delete them all together takes more memory than there is. */
+  /** Bounded concurrency: a coordinator can release a million files at once, which would exhaust memory. */
   #deleteContent(hashes: readonly string[]): void {
     const left = hashes.values()
     const deleteNext = async (): Promise<void> => {
@@ -118,9 +117,9 @@ export class WorkerEffectRunner {
     const { blobs, isNeeded, locks, log } = this.#services
     await locks
       .delete(sha256, async it => {
-        // what cannot be read goes too
+        // unreadable blobs are deleted too
         const size = await blobs.size(it).catch(() => 0)
-        // a lease may wait for it, or it has come again meanwhile
+        // recheck: a lease may be waiting for it, or it was stored again
         if (size !== undefined && !isNeeded(it, size)) await blobs.delete(it)
       })
       .catch((error: unknown) => log.warn({ sha256, why: errorMessage(error) }, 'content could not be removed'))
@@ -131,11 +130,14 @@ export class WorkerEffectRunner {
     admission.set(allowance)
     runner.makeRoom()
     for (const executor of executors.values()) {
-      // while nothing may run, no sandbox is kept ready either
+      // keep no sandbox ready while suspended
       executor
         .setResting?.(allowance.suspended)
         .catch((error: unknown) =>
-          log.warn({ platform: executor.platform, why: errorMessage(error) }, 'a sandbox could not be put to rest')
+          log.warn(
+            { platform: executor.platform, why: errorMessage(error) },
+            'a sandbox could not be suspended or resumed'
+          )
         )
     }
   }
@@ -164,7 +166,7 @@ export class WorkerEffectRunner {
     await Promise.race([this.#tasksDone(), aborted])
   }
 
-  /** Ends every task and price script. */
+  /** Aborts all tasks and price scripts. */
   async close(): Promise<void> {
     this.#closing.abort()
     await Promise.all(this.#priceScripts)
@@ -188,10 +190,9 @@ interface LeaseInboxInit {
   readonly post: (event: WorkerEvent) => void
 }
 
-/** Inputs that are stored at a time. */
 const MOST_STORING = 1024
 
-/** Posts the messages of a frame. An input that travels inside a lease is verified and stored first. */
+/** Posts a frame's messages as events, first verifying and storing any input inlined in a lease. */
 export class LeaseInbox {
   readonly #init: LeaseInboxInit
   readonly #notes: NoteLog
@@ -213,7 +214,7 @@ export class LeaseInbox {
           void this.#store(peer, message, input)
           continue
         }
-        // what is not stored is fetched, should the lease be taken, and need not be deleted otherwise
+        // drop the inline copy: it is fetched if the lease is accepted, and needs no cleanup otherwise
         input.inline = new Uint8Array()
       }
       post({ kind: 'message', peer, message })
@@ -225,16 +226,16 @@ export class LeaseInbox {
     const expect = hex(sha256)
     this.#storing++
     try {
-      // stored during a deletion it would stay for good: that would pass for the one that its lease asks for
+      // wait out a running deletion, which would swallow this lease's own later deletion and leak the blob
       await locks.lock(message, expect)
       await blobs.put(inline, { expect })
       given.add(peer, expect)
     } catch (error) {
-      // the task will fetch the content by its hash, and report what it finds
+      // the task will fetch the content by hash and report any failure
       this.#notes.write(
         'warn',
         { peer, why: errorMessage(error) },
-        'a lease carried content that is not what its hash says'
+        'a lease carried content that does not match its hash'
       )
     }
     locks.unlock(message)

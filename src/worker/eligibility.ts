@@ -11,21 +11,21 @@ import type { WorkerState } from './state.ts'
 
 const MIB = 1024 ** 2
 
-/** Why this machine does not run such a job at any price. */
+/** Why this machine cannot run the job at any price, if so. */
 export function obstacleTo(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
   const needs = needsOf(announce)
   const ofMember = announce.member !== undefined || announce.isMembersContainer === true
   return (
     appDenied(state, announce.appName) ??
-    // strangers and members do not learn which programs there are either
+    // checked early, so that untrusted peers and members cannot probe for installed programs
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
     ownersOnly(state, peer, needs.platform, ofMember) ??
     gpuObstacle(state, peer, needs, ofMember) ??
-    // after the lasting refusals, but before the mismatches, which it can cause
+    // after the permanent refusals, but before the mismatches that it can cause
     whyNoNewWork(state) ??
     mismatches(needs, {
       ...lentMachine(state, peer),
-      // what is lent to the owner's coordinator is for the owner's apps, and not for those of its other users
+      // the extra egress of the owner's coordinator is for the owner's apps, not its other users'
       ...(needs.network === 'internet' ? { egress: state.offered.egress } : {})
     })[0] ??
     toolObstacle(state, needs) ??
@@ -42,12 +42,11 @@ export function cacheUserOf(state: WorkerState, peer: string, announce: Announce
   return announce.member === undefined ? peer : `${peer}/${announce.member}`
 }
 
-/** What a job asks of a machine. */
 export function needsOf({ requirements }: Announce): RequirementsView {
   return { ...requirements, isolation: requirements?.isolation as Isolation } as RequirementsView
 }
 
-/** Programs of this machine are for apps of its owner alone, and so are containers that could harm it. */
+/** Restricts host programs, unsandboxed runtimes and unsafe container setups to the owner's apps. */
 function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
   if (platform === 'host') return programsRefused(state, peer, ofMember)
   const { exposure, isPrivate, ownerOnly = [] } = state.offered
@@ -69,7 +68,7 @@ function programsRefused(state: WorkerState, peer: string, ofMember: boolean): R
     : reason('NOT_OWN_MACHINE', 'this machine runs its own programs only for a coordinator of its owner')
 }
 
-/** Why the machine's GPUs cannot reach such a task. */
+/** Why a container task cannot get this machine's GPUs. */
 function gpuObstacle(state: WorkerState, peer: string, needs: RequirementsView, ofMember: boolean): Reason | undefined {
   if (needs.platform !== 'docker' || needs.gpus.length + needs.gpuCount === 0) return undefined
   const why = state.machine.hardware.gpus.some(isLendable) ? whyNoContainerGpus(state, peer, ofMember) : undefined
@@ -103,7 +102,7 @@ function imageObstacle(state: WorkerState, peer: string, image: string, now: num
   return failed === undefined || failed.until <= now ? undefined : failed.reason
 }
 
-/** The machine as apps of this coordinator may use it at the moment. */
+/** The resources currently offered to this coordinator. */
 export function lentMachine(state: WorkerState, coordinator: string) {
   const { config, machine, offered, owner } = state
   const { allowance } = owner
@@ -129,11 +128,11 @@ export function lentMachine(state: WorkerState, coordinator: string) {
   }
 }
 
-/** What a task takes of the slots, memory, cores and GPUs that are lent, each from 0 to 1. */
+/** A task's fractions (0 to 1) of the offered slots, memory, cores and GPUs. */
 export function partsOfMachine({ owner, machine }: WorkerState, needs: Announced): readonly number[] {
   const { tasks, memoryMiB, cores } = owner.allowance
   const partOf = (taken: number, all: number): number => Math.min(1, taken / Math.max(1, all))
-  // in the other sandboxes an app has one thread
+  // apps are single-threaded on the other platforms
   const namesCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
   return [
     partOf(1, tasks),
@@ -143,13 +142,15 @@ export function partsOfMachine({ owner, machine }: WorkerState, needs: Announced
   ]
 }
 
-/** The free space on the disk, within what the owner allows. */
+/** Free disk space, capped by the owner's quota. */
 export function lentDiskMiB({ machine, owner: { rules, seen } }: Pick<WorkerState, 'machine' | 'owner'>): number {
   const allowed = rules === undefined ? Infinity : rules.diskGib * 1024 - seen.diskBytes / MIB
   return Math.max(0, Math.floor(Math.min(machine.hardware.diskFreeMiB, allowed)))
 }
 
-/** With less than this part of its disk space left, a worker keeps no more than that of old results for strangers. */
+/**
+ * With less than this fraction of the disk quota free, untrusted peers' old results are trimmed to the same fraction.
+ */
 export const LAST_PART = 1 / 8
 
 export function isNearlyFull({ owner: { rules, seen } }: Pick<WorkerState, 'owner'>): boolean {

@@ -1,20 +1,20 @@
 import type { LogStream } from '../model/task.ts'
 import { Watchdog } from '../util/deadline.ts'
 
-/** Output that comes within this time travels together, milliseconds. */
+/** Output within this window is sent together. */
 const GATHER_MS = 100
-/** Longest text in a log message. */
+/** Maximum text length per log message. */
 const LOG_CHARS = 16_384
-/** So long a task that has ended waits for the rest of its log to go, milliseconds. */
+/** How long a finished task waits for its remaining log to be sent. */
 const LAST_WORDS_MS = 20_000
-const CUT = '\n[log cut here: the line to the coordinator was too busy]\n'
+const CUT = '\n[log cut here: the connection to the coordinator was too busy]\n'
 
-/** Resolves with false for a text that does not go; `until` ends its wait for room on the line. */
+/** Resolves false if the text was dropped. `until` aborts the wait for send capacity. */
 type Send = (stream: LogStream, text: string, until: AbortSignal) => Promise<boolean>
 
 /**
- * Gathers what an app prints, and sends one piece at a time, as the line has room. Else an app that prints much, or
- * byte by byte, would hold up the results of all others.
+ * Batches an app's output and sends it with backpressure, so that a verbose or unbuffered app cannot delay other
+ * tasks' results.
  */
 export class GatheredLog {
   readonly #send: Send
@@ -32,10 +32,10 @@ export class GatheredLog {
     this.#timer ??= setTimeout(() => this.#flush(), GATHER_MS)
   }
 
-  /** Sends the rest. A result has to wait for that: a coordinator keeps no log of an attempt that is decided. */
+  /** Flushes the rest. Await this before sending the result: coordinators drop logs of decided attempts. */
   async end(signal: AbortSignal): Promise<void> {
     if (this.#texts.size === 0 && this.#sent === undefined) return
-    const patience = new Watchdog(LAST_WORDS_MS, () => new Error('the line is busy'), signal)
+    const patience = new Watchdog(LAST_WORDS_MS, () => new Error('the connection is congested'), signal)
     const giveUp = (): void => this.#waitsNoMore.abort()
     if (patience.signal.aborted) giveUp()
     else patience.signal.addEventListener('abort', giveUp, { once: true })

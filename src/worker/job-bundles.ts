@@ -10,7 +10,7 @@ import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
 import { Shares, specExcess, type TaskBounds } from './leases.ts'
 
-/** What all tasks of a job share, ready to run. */
+/** The spec and app files shared by all tasks of a job. */
 export interface JobBundle {
   readonly spec: TaskSpec
   readonly files: readonly InputFile[]
@@ -18,26 +18,26 @@ export interface JobBundle {
   readonly ran: Ran
 }
 
-/** How content gets here. It stays under its owner's name until that is released. */
+/** Fetches content and pins it for `owner` until released. */
 interface SharedContent {
   readonly fetch: (owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal) => Promise<void>
   readonly release: (owner: string) => void
 }
 
-/** Bundles kept ready. Few jobs are in progress at a time. */
+/** Few jobs are active at a time. */
 const MOST_BUNDLES = 64
 const MIB = 1024 ** 2
-/** Memory for all of them: a specification of a megabyte can name one small file ten thousand times. */
+/** Total memory limit. A 1 MB spec can list the same small file 10,000 times. */
 const MEMORY_BYTES = 256 * MIB
-/** A specification takes so many times its length in memory. */
+/** Ratio of a parsed spec's memory size to its length. */
 const SPEC_FACTOR = 3
 /**
- * The part of the disk for apps that the tasks of one host use. Their last byte may never come, and its inputs can take
- * half: the rest is for others.
+ * Fraction of the disk for one host's apps. Its transfers may stall forever and its inputs can take half, so this
+ * leaves a quarter for others.
  */
 const PART_OF_HOST = 1 / 4
 
-/** What a task says of the bundle that it needs. */
+/** The task fields that identify its bundle. */
 type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec'>
 
 function userOf({ coordinator, member = '' }: BundleTask): string {
@@ -46,15 +46,15 @@ function userOf({ coordinator, member = '' }: BundleTask): string {
 
 interface Kept {
   readonly load: SharedLoad<JobBundle>
-  /** name of its content. Each load has its own: one that was given up may store a file after the next has ended */
+  /** pin owner, unique per load: an abandoned load may still store a file after its successor has finished */
   readonly owner: string
-  /** whom its place on the disk is charged to */
+  /** fair-share key that its disk usage is charged to */
   readonly charged: string
-  /** tasks that wait for it or run with it */
+  /** tasks waiting for or using it */
   users: number
-  /** of its files; 0 until its specification is here */
+  /** total file size; 0 until the spec arrives */
   bytes: number
-  /** the same of what it takes in memory */
+  /** estimated memory size; 0 until the spec arrives */
   memoryBytes: number
 }
 
@@ -74,16 +74,16 @@ export class JobBundles {
   }
 
   /**
-   * Gives a job's bundle to `run`. Its files stay until that has ended.
-   * @throws NS_E_PROTOCOL when the specification is malformed or asks for more than this worker lends
-   * @throws NS_E_TOO_LARGE when the disk has no room for it beside those that others use
+   * Calls `run` with the job's bundle, which stays pinned until it returns.
+   * @throws NS_E_PROTOCOL if the spec is malformed or exceeds this worker's limits
+   * @throws NS_E_TOO_LARGE if it does not fit alongside the bundles in use
    */
   async use<T>(task: BundleTask, signal: AbortSignal, run: (bundle: JobBundle) => Promise<T>): Promise<T> {
     const key = `${userOf(task)}/${task.spec.sha256}`
     const known = this.#kept.get(key)
     const kept = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
     if (kept === known && kept.charged !== task.coordinator) {
-      // alone it has fitted, and has made the room smaller since
+      // a lone bundle is not rechecked: it fit once, and free space now excludes its own size
       const isTakenUp = kept.users === 0 && this.#usedBeside(kept) > 0
       if ((isTakenUp && this.#isBeyondPart(kept)) || this.#isOneOfTooMany(kept)) throw noRoom()
     }
@@ -97,7 +97,7 @@ export class JobBundles {
     }
   }
 
-  /** Lets the oldest bundles go that no task uses, until the others are few and fit the disk and the memory. */
+  /** Evicts the oldest unused bundles until the count, disk and memory limits are met. */
   forgetUnused(): void {
     const room = this.#bounds().diskMiB * MIB
     let [bytes, memoryBytes] = [0, 0]
@@ -134,14 +134,14 @@ export class JobBundles {
 
   #drop(key: string, kept: Kept): void {
     if (this.#kept.get(key) === kept) this.#kept.delete(key)
-    // what it fetches at the moment is its own too
+    // wait for the load, so that a fetch in progress is released too
     void kept.load.ended.then(() => this.#content.release(kept.owner))
   }
 
-  /** Keeps room for the files of an app before they come. Those of a stranger leave others their part of it. */
+  /** Reserves disk and memory before fetching an app's files. Untrusted peers are limited to their fair share. */
   #reserve(key: string, { coordinator, charged, spec }: BundleTask, files: TaskSpec['files']): void {
     const kept = this.#kept.get(key)
-    // no task waits for it any more
+    // the load was abandoned
     if (kept === undefined) return
     kept.bytes = files.reduce((sum, { size }) => sum + size, 0)
     const inMemory = files.reduce((sum, { size }) => sum + (size <= SMALL_BLOB_BYTES ? size : 0), 0)
@@ -157,7 +157,7 @@ export class JobBundles {
     const room = this.#bounds().diskMiB * MIB
     if (this.#isBeyondPart(kept) || !disk.hasRoom(charged, kept.bytes, room)) throw noRoom()
     if (!memory.hasRoom(charged, kept.memoryBytes, MEMORY_BYTES))
-      throw new NightshiftError('NS_E_TOO_LARGE', 'the memory has no room for this app beside those that run')
+      throw new NightshiftError('NS_E_TOO_LARGE', 'not enough memory for this app alongside the running ones')
   }
 
   #isBeyondPart(kept: Kept): boolean {
@@ -165,8 +165,8 @@ export class JobBundles {
   }
 
   /**
-   * The parts of four hosts are the whole disk, and tasks that overlap would keep their apps for good. A host answers
-   * for no more of another than it uses itself, so that small apps go on.
+   * Four hosts' shares fill the disk, and overlapping tasks could pin their apps indefinitely. Other hosts' usage
+   * counts only up to this host's own, so that small apps still run.
    */
   #isOneOfTooMany(kept: Kept): boolean {
     const own = kept.bytes + this.#usedBeside(kept)
@@ -176,7 +176,7 @@ export class JobBundles {
     return [...others.values()].reduce((sum, bytes) => sum + bytes, 0) > this.#bounds().diskMiB * MIB
   }
 
-  /** Bytes of the other apps of its host that tasks use. */
+  /** Size of the same host's other bundles in use. */
   #usedBeside(kept: Kept): number {
     const others = [...this.#kept.values()].filter(it => it !== kept && it.charged === kept.charged && it.users > 0)
     return others.reduce((sum, { bytes }) => sum + bytes, 0)
@@ -194,7 +194,7 @@ export class JobBundles {
     this.#reserve(key, task, spec.files)
     for (const file of spec.files) await this.#content.fetch(owner, coordinator, file, signal)
     return {
-      // tasks of one key share a runner, and to recall one ends that: so none may choose a key, or have that of another
+      // tasks with one key share a runner, which a recall kills, so derive the key here and scope it to the user
       spec: { ...spec, bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
       files: await blobInputs(spec.files, this.#blobs),
       ran: ranOf(spec)
@@ -221,7 +221,7 @@ function parseJson(text: string): unknown {
 }
 
 function noRoom(): NightshiftError {
-  return new NightshiftError('NS_E_TOO_LARGE', 'the disk has no room for this app beside those that run')
+  return new NightshiftError('NS_E_TOO_LARGE', 'not enough disk space for this app alongside the running ones')
 }
 
 function malformed(why: string): NightshiftError {

@@ -21,7 +21,7 @@ import type { WorkerState, WorkerTurn } from './state.ts'
 
 const MIB = 1024 ** 2
 
-/** Takes a lease, which then waits for its turn, or declines it with the reason. */
+/** Queues a lease, or declines it with a reason. */
 export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
   const { state } = turn
   if (lease.attempt === undefined || lease.spec === undefined || lease.input === undefined) return
@@ -63,18 +63,18 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       state: 'QUEUED'
     })
   }
-  // else the result says it, or the next heartbeat
+  // otherwise the result or the next heartbeat acknowledges it
   if (lease.showAtOnce !== true) turn.sendWithNext(peer, { leaseAck: { attempt: id } })
 }
 
-/** A task is much longer than expected from so many times that on, if it took a minute too. */
+/** A task has overrun if it exceeds both this multiple of its estimate and this duration. */
 const [MUCH_LONGER, LONG_MS] = [10, 60_000]
-/** Parts need not add up to the last bit. */
+/** Allows for floating-point error. */
 const WHOLE_MACHINE = 1 + 1e-6
 
 /**
- * After a task: gives back the leases of its host that wait, where the credit or the disk does not last for them any
- * more, or the task was much longer than expected. They were taken as usual ones, and hundreds could each take a day.
+ * After a task, returns its host's waiting leases if credit or disk no longer covers them, or if the task overran.
+ * They were accepted on the usual estimate, yet hundreds could each take a day.
  */
 export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
   const { attempts } = turn.state
@@ -86,7 +86,7 @@ export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: n
     resultsProblem(turn, done) ??
     (wasLong ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
   if (why === undefined) return
-  // the sandbox has more than it runs, and runs the oldest that fit the machine together
+  // spare the tasks that actually run: the oldest dispatched ones that fit the machine together
   let taken: readonly number[] = []
   for (const [key, attempt] of attempts.unfinished) {
     if (attempt.charged !== done.charged || attempt.isExtra === true) continue
@@ -99,7 +99,7 @@ export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: n
   }
 }
 
-/** Why a lease is declined, whether it is new or repeated. Nothing of it has been fetched yet. */
+/** Checks for both new and repeated leases, before anything is fetched. */
 function leaseProblem(
   state: WorkerState,
   peer: string,
@@ -112,7 +112,7 @@ function leaseProblem(
     return reason('STALE_INCARNATION', `this lease is of incarnation ${incarnation}, ${known} was seen`)
   const stopped = whyNoNewWork(state)
   if (stopped !== undefined) return stopped
-  // `ended` forgets, and the end of a cancelled task would pass for that of the new one, which would run on unknown
+  // `ended` is bounded, and a cancelled task's completion would be mistaken for the new one's, leaving that untracked
   if (state.ended.has(key) || state.cancelled.has(key))
     return reason('STALE_EPOCH', 'this attempt has ended here already')
   if (spec.size > LIMITS.specBytes)
@@ -129,39 +129,44 @@ function leaseProblem(
   return undefined
 }
 
-/** Bytes that inputs of a coordinator may take here. Those of strangers may never come, so half is for others. */
+/** Disk quota for a coordinator's inputs. Untrusted ones get half, since their transfers may never finish. */
 function roomFor(state: WorkerState, coordinator: string): number {
   const room = boundsOf(state).diskMiB * MIB
   return chargedFor(state, coordinator) === coordinator ? room : room / 2
 }
 
 /**
- * Finished results that are kept for one coordinator, or for all strangers of one host. Its credit is no bound: a
- * million tasks of a millisecond cost less than an hour of one core, and each is in memory for a day.
+ * Unsettled results per coordinator or untrusted host. Credit does not bound them: a million 1 ms tasks cost less than
+ * a core-hour, and each stays in memory for a day.
  */
 const MOST_KEPT = LIMITS.keptResults
-/** The same for all: there is no telling apart the hosts of those that come through a relay. */
+/** Global limit, since the hosts of relayed peers cannot be told apart. */
 const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
-/** Hosts share the room of so many full queues: leases that wait behind a long task stay when their host has left. */
+/**
+ * All hosts share the capacity of this many full queues, since leases queued behind a long task outlive the
+ * connection.
+ */
 const FULL_QUEUES = 4
-/** Keys and members of one host that have work here. They cost it nothing, and each is looked at for every message. */
+/**
+ * Keys and members per host with work here. They are free to create (Sybil attack), and each is scanned per message.
+ */
 const MOST_USERS = LIMITS.unpaidUsers
-/** The same for a key that has paid: those that never do must not keep it out, where they come through its relay. */
+/** Higher for a key that has paid, so that non-paying keys behind the same relay cannot lock it out. */
 const MOST_USERS_IF_PAID = 3 * MOST_USERS
 
 /**
- * Memory for the lists of files of all kept results: a task can write a hundred thousand files without a byte. All of
- * them can be asked for, decided or recalled in one turn, and each is written to the database.
+ * Memory for the file lists of all unsettled results. A task can write 100,000 empty files; every list is persisted,
+ * and all can be requested, decided or recalled in one turn.
  */
 const LIST_BYTES = 64 * MIB
-/** The part of the memory for lists, or of the disk, from which on a coordinator is asked to pay. */
+/** Fraction of file list memory or disk above which a coordinator is asked to settle. */
 const CROWDED = 1 / 8
 
 type Whose = Pick<LeasedTask, 'coordinator' | 'charged' | 'member'>
 
 /**
- * What hosts have here, as far as it counts for the jobs of one user. A member can leave results undecided at no cost,
- * so the one who has most does not count for the others, as in `creditFor`.
+ * Usage per host as it counts against one user. A member can leave results undecided for free, so the largest other
+ * member is excluded, as in `creditFor`.
  */
 function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listBytes'): Shares {
   const [apart] = [...tally.partsOf(whose.coordinator)]
@@ -173,9 +178,9 @@ function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listB
 }
 
 /**
- * False where the list of files of a further result would take the memory that others need, too. The owner's own
- * coordinators decide on each result.
- * @param bytes of the list
+ * Whether another result's file list fits its host's memory share. The owner's coordinators are exempt, since they
+ * decide every result.
+ * @param bytes size of the list
  */
 export function hasRoomForList(turn: WorkerTurn, whose: Whose, bytes: number, room = LIST_BYTES): boolean {
   return (
@@ -184,7 +189,7 @@ export function hasRoomForList(turn: WorkerTurn, whose: Whose, bytes: number, ro
   )
 }
 
-/** True where the results of a coordinator take so much that its leases may soon be declined until it has paid. */
+/** Whether a coordinator's unsettled results are nearing a quota at which its leases are declined. */
 export function crowds({ state, tally }: WorkerTurn, coordinator: string): boolean {
   const parts = tally.parts.filter(part => part.coordinator === coordinator)
   const share = (most: number, of: (part: (typeof parts)[number]) => number): number =>
@@ -200,8 +205,8 @@ export function crowds({ state, tally }: WorkerTurn, coordinator: string): boole
 }
 
 /**
- * Why a lease that is not here yet is declined.
- * @param owed why the credit of its coordinator does not last for it
+ * Admission checks for a new lease.
+ * @param owed why the coordinator's credit does not cover it, if so
  */
 function newLeaseProblem(
   turn: WorkerTurn,
@@ -229,41 +234,41 @@ function newLeaseProblem(
   if (problem !== undefined) return problem
   const room = boundsOf(state).diskMiB * MIB
   if (inputBytes > 0 && !reserved.hasRoom(charged, inputBytes, room))
-    return reason('BUSY', 'the disk has no room for its input beside those of other leases')
+    return reason('BUSY', 'not enough disk space for its input alongside other leases')
   const ownBytes = reserved.of(charged)
   if (ownBytes + inputBytes > roomFor(state, peer))
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
   const results = sharesFor(turn, whose, 'results')
   const kept = results.of(charged)
   if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
-    return reason('BUSY', `${kept} results wait here until it has decided on them and paid: no more are kept`)
+    return reason('BUSY', `${kept} results are awaiting its verdict and payment: the limit is reached`)
   const mostUsers = isNew(state, peer) ? MOST_USERS : MOST_USERS_IF_PAID
   if ((others >= mostUsers || otherMembers >= MOST_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
-  // what runs already needs the other half
+  // the other half is reserved for running tasks
   if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))
-    return reason('BUSY', 'the lists of its result files take the memory here until it has decided on them and paid')
+    return reason('BUSY', 'the file lists of its unsettled results exceed the memory quota')
   const [queued, mostQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
   const isCrowded = charged !== peer && queued > 0 && !waiting.hasRoom(charged, 1, FULL_QUEUES * mostQueued)
   if (queued >= mostQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
   return resultsProblem(turn, whose) ?? countUnrun(turn, peer)
 }
 
-/** Of one host. It has two full queues more at once: a job that ends takes all its leases back. */
+/** Per host. The burst is extended by two full queues, because a job that ends recalls all its leases. */
 const UNRUN = LIMITS.unusedLeaseRate
 
 /**
- * Counts a lease as one that never runs, until it has. To ask for its content and to clear up takes the node itself as
- * long as thirty messages, which no share of the machine counts: one host could leave it no time for other tasks.
- * @returns why it is one too many
+ * Rate-limits leases that never run; the token is refunded if this one does. Fetching and cleanup cost about thirty
+ * messages of node time outside fair sharing, so one host could starve other tasks.
+ * @returns the reason if the limit is exceeded
  */
 function countUnrun(turn: WorkerTurn, coordinator: string): Reason | undefined {
   return unrunLeft(turn, coordinator)?.tryTake(turn.now) === false
-    ? reason('BUSY', 'too many leases of its host were taken back or declined lately, or failed before they ran')
+    ? reason('BUSY', 'too many leases of its host were recently recalled or declined, or failed before they ran')
     : undefined
 }
 
-/** How many more leases the host of a coordinator may give that never run; undefined: any number. */
+/** The host's token bucket for leases that never run; undefined if unlimited. */
 export function unrunLeft({ state, now }: WorkerTurn, coordinator: string): TokenBucket | undefined {
   const charged = chargedFor(state, coordinator)
   if (charged === coordinator) return undefined
@@ -273,19 +278,19 @@ export function unrunLeft({ state, now }: WorkerTurn, coordinator: string): Toke
   return left
 }
 
-/** Results that a stranger never decides on would keep the disk full, and all others out, for a day. */
+/** Stops an untrusted peer from filling the disk for a day with results that it never decides. */
 function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
   if (charged === coordinator) return undefined
   const inputBytes = state.attempts.keptInputBytes(charged)
   const bytes = tally.parts.reduce((sum, part) => sum + (part.charged === charged ? part.resultBytes : 0), inputBytes)
   return bytes > lentDiskMiB(state) * MIB
-    ? reason('BUSY', `its results and their inputs take ${bytes} bytes here until it decides; others need room`)
+    ? reason('BUSY', `its unsettled results and their inputs take ${bytes} bytes, over its disk quota`)
     : undefined
 }
 
 /**
- * What coordinators reserve of the disk, or take of the memory. What strangers ask for may never come, or never be
- * used, so none reserves more than an equal share against the others.
+ * Disk or memory reservations by fair-share key. Untrusted peers may never use what they reserve, so each counts
+ * against the others only up to an equal share.
  */
 export class Shares {
   readonly #reserved = new Map<string, number>()
@@ -306,7 +311,7 @@ export class Shares {
   }
 }
 
-/** What this worker bid for. A lease without a bid was declined before. */
+/** The requirements that this worker bid on. Leases without a bid have already been declined. */
 function announcedNeeds({ coordinators }: WorkerState, coordinator: string, jobId: string): Announced {
   const needs = coordinators.get(coordinator)?.bids.get(jobId)?.announce.requirements
   const { platform = '', network = 'none', minCores = 0, minMemoryMiB = 0, minDiskMiB = 0 } = needs ?? {}
@@ -315,8 +320,8 @@ function announcedNeeds({ coordinators }: WorkerState, coordinator: string, jobI
 }
 
 /**
- * What a task specification asks for beyond the announcement, in words. That was compared with the machine, the owner's
- * rules, and whose coordinator it is, when this worker bid, and the price is for no more.
+ * Describes how a task spec exceeds its announcement, if it does. Eligibility and price were based on the announcement
+ * alone.
  */
 export function beyondAnnounced(spec: TaskSpec, announced: Announced): string | undefined {
   const { platform, container, host, limits } = spec
@@ -340,13 +345,13 @@ export function beyondAnnounced(spec: TaskSpec, announced: Announced): string | 
     : `the job was announced with ${allowed} ${what}, and its task asks for ${asked}`
 }
 
-/** The most that this worker lends to one task, whatever a coordinator asks for. */
+/** Per-task resource limits, regardless of what a coordinator requests. */
 export interface TaskBounds {
   readonly memoryMiB: number
   readonly diskMiB: number
-  /** for its results: what all tasks that run may write fits the disk twice, as results stay until they are paid */
+  /** running tasks may together fill half the disk, since results stay until paid */
   readonly outputBytes: number
-  /** of the disk space that its owner gives; default: no */
+  /** relative to the owner's disk quota; default false */
   readonly isNearlyFull?: boolean
 }
 
@@ -360,7 +365,7 @@ export function boundsOf(state: Pick<WorkerState, 'machine' | 'owner' | 'config'
   }
 }
 
-/** What a task specification asks for beyond these bounds, in words; undefined when it keeps to them. */
+/** Describes how a task spec exceeds `bounds`, if it does. */
 export function specExcess({ limits, files }: TaskSpec, bounds: TaskBounds): string | undefined {
   const asked: readonly (readonly [what: string, asked: number, most: number])[] = [
     ['MiB of memory', limits.memoryMiB, bounds.memoryMiB],
@@ -373,5 +378,5 @@ export function specExcess({ limits, files }: TaskSpec, bounds: TaskBounds): str
     outputFiles: BUNDLE_LIMITS.files,
     outputBytes: Math.min(BUNDLE_LIMITS.bytes, bounds.diskMiB * MIB)
   })
-  return problem === undefined ? undefined : `its app folder ${problem}`
+  return problem === undefined ? undefined : `its app directory ${problem}`
 }

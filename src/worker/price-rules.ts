@@ -4,7 +4,7 @@ import type { RequirementsView } from '../model/machine.ts'
 import { DEFAULT_PRICES, type PriceRules } from '../model/owner-rules.ts'
 import type { WorkerState } from './state.ts'
 
-/** The price rules in force. The owner's settings come before the level that the worker was started with. */
+/** The effective price rules. The owner's settings override startup options. */
 export function priceRules({ config, owner }: WorkerState): PriceRules {
   return { ...DEFAULT_PRICES, level: config.priceLevel, ...config.price, ...owner.rules?.price }
 }
@@ -20,7 +20,7 @@ export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: nu
   )
 }
 
-/** Keeps the price of so much work within what the owner wants for an hour of it. */
+/** Clamps a price to the owner's hourly bounds, falling back to per-chunk bounds. */
 export function bounded(
   { minimum, maximum, minPerChunk, maxPerChunk }: PriceRules,
   price: bigint,

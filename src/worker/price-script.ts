@@ -4,20 +4,19 @@ import { errorMessage } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { PriceAnswer, PriceQuestion } from './pricing.ts'
 
-/** Most that is read of a script's answer, and of what it says beside, bytes. */
+/** Limits on a script's stdout and retained stderr, in characters. */
 const MOST_OUTPUT = 16 * 1024
 const MOST_COMPLAINT = 1024
-/** Most that the owner's own no may say, characters. */
+/** Maximum length of a script's refusal reason. */
 const MOST_WHY = Math.min(500, LIMITS.reasonChars)
 
 /**
- * Asks the owner's program for a price: the job as JSON on its standard input, `{"price": 0.5}` in ByteChips or
- * `{"no": "why"}` on its standard output. It is killed, with all it started, when its time is over or the signal
- * aborts. Where there is a `timeout` command that watches too, so that the program ends even when this process is
- * killed. Never rejects: what goes wrong is an answer.
+ * Runs the owner's price script. It reads the job as JSON on stdin and prints `{"price": 0.5}` (ByteChips) or `{"no":
+ * "why"}`. Its process group is killed on timeout or abort; on Linux, `timeout` enforces that even if this process
+ * dies. Never rejects: errors become a `failed` result.
  */
 export async function askScript({ command, timeoutMs, job }: PriceQuestion, signal: AbortSignal): Promise<PriceAnswer> {
-  // the short options are those that every such command knows
+  // only the short options are portable
   const [program = '', ...args] =
     process.platform === 'linux'
       ? ['timeout', '-s', 'KILL', String(Math.ceil(timeoutMs / 1000) + 1), ...command]
@@ -25,7 +24,8 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
   return await new Promise(resolve => {
     let child: ChildProcessWithoutNullStreams
     try {
-      // a group of its own, so that what it starts ends with it. Python would load modules from the current folder
+      // own process group, so that its children die with it; cwd is / because Python imports from the working
+      // directory
       child = spawn(program, args, { cwd: '/', stdio: ['pipe', 'pipe', 'pipe'], detached: true })
     } catch (error) {
       resolve({ kind: 'failed', why: `it could not be started: ${errorMessage(error)}` })
@@ -47,7 +47,7 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
     child.once('error', error => end({ kind: 'failed', why: `it could not be started: ${errorMessage(error)}` }))
-    // without free descriptors there are no pipes
+    // the spawn failed; without free descriptors there are not even pipes
     if (child.pid === undefined) return
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
       out += text
@@ -56,7 +56,7 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       complaint = (complaint + text).slice(-MOST_COMPLAINT)
     })
-    // it need not read what it does not care for
+    // the script need not read its stdin
     child.stdin.on('error', () => undefined)
     child.stdin.end(job + '\n')
     child.once('close', (code, killedBy) => {
@@ -72,13 +72,13 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
   })
 }
 
-/** Reads what a script printed. */
+/** Parses a script's output. */
 export function readAnswer(text: string): PriceAnswer {
   let value: unknown
   try {
     value = JSON.parse(text)
   } catch {
-    return { kind: 'failed', why: `its answer is no JSON: ${JSON.stringify(text.slice(0, 100))}` }
+    return { kind: 'failed', why: `its output is not JSON: ${JSON.stringify(text.slice(0, 100))}` }
   }
   const { price, no } = (typeof value === 'object' && value !== null ? value : {}) as { price?: unknown; no?: unknown }
   if (typeof no === 'string' && price === undefined) return { kind: 'no', why: no.slice(0, MOST_WHY) }
@@ -91,7 +91,7 @@ export function readAnswer(text: string): PriceAnswer {
   }
   return {
     kind: 'failed',
-    why: `its answer is neither {"price": …} nor {"no": …}: ${JSON.stringify(text.slice(0, 100))}`
+    why: `its output is neither {"price": …} nor {"no": …}: ${JSON.stringify(text.slice(0, 100))}`
   }
 }
 
@@ -100,7 +100,7 @@ function killGroup(pid: number | undefined): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch (error) {
-    // it is gone, or what is left of it is being reaped
+    // already exited, or being reaped
     if (!['ESRCH', 'EPERM'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
   }
 }

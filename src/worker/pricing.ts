@@ -5,9 +5,9 @@ import { type Reason, reason } from '../model/reasons.ts'
 import type { Announce } from '../protocol/control.ts'
 import { RateLimiter } from '../limits/rate.ts'
 
-/** A question to the owner's price script. */
+/** An invocation of the owner's price script. */
 export interface PriceQuestion {
-  /** names the announcement it is about */
+  /** identifies the announcement */
   readonly key: string
   readonly command: readonly string[]
   readonly timeoutMs: number
@@ -15,7 +15,7 @@ export interface PriceQuestion {
   readonly job: string
 }
 
-/** Its answer: a price in units, the owner's refusal, or why there is neither. */
+/** A price in units, a refusal, or a failure. */
 export type PriceAnswer =
   | { readonly kind: 'price'; readonly price: bigint }
   | { readonly kind: 'no'; readonly why: string }
@@ -40,7 +40,7 @@ export function questionFor(rules: PriceRules, key: string, coordinator: string,
   }
 }
 
-/** Why there is no price, for the owner, and with less detail for the coordinator: the script's output is private. */
+/** Failure reasons for the owner and for the coordinator, which must not see the script's output. */
 export function scriptTrouble(why: string): { readonly own: Reason; readonly told: Reason } {
   return {
     own: reason('PRICE_SCRIPT_FAILED', `the price script gave no price: ${why}`),
@@ -48,45 +48,43 @@ export function scriptTrouble(why: string): { readonly own: Reason; readonly tol
   }
 }
 
-/** Price scripts that run at a time. */
 export const MOST_ASKED = 4
-/** Of these for one coordinator, or all strangers of one host, so that others need not wait for them. */
+/** Per coordinator or untrusted host, so that one slot stays free for others. */
 export const MOST_ASKED_FOR_ONE = MOST_ASKED - 1
-/** Announcements of one of these that wait. */
+/** Queued announcements per coordinator or untrusted host. */
 export const MOST_WAITING = 8
-/** Announcements of the strangers of one host: they pay nothing for a script, and no cap of the owner holds it. */
+/** Rate limit per untrusted host: script runs are unpaid and outside the owner's resource caps. */
 export const ASKED_BY_HOST = LIMITS.priceScriptRate
 const REMEMBERED_HOSTS = 4096
 
-/** An announcement whose price the owner's price script says. */
+/** An announcement awaiting a price from the script. */
 export interface AwaitedPrice {
   readonly coordinator: string
-  /** whom its place in the line is charged to, see `chargedFor` */
+  /** fair-share key, see `chargedFor` */
   readonly charged: string
   readonly announce: Announce
-  /** when it came, milliseconds */
+  /** arrival time, milliseconds */
   readonly since: number
 }
 
 /**
- * Announcements that wait for the owner's price script. The next turn goes to the coordinator, or the host of
- * strangers, with the fewest scripts running for it, so one that announces many jobs delays only itself.
+ * Fair queue for the price script. The coordinator or untrusted host with the fewest running scripts goes next, so one
+ * that announces many jobs delays only itself.
  */
 export class PriceQueue {
   readonly #asked = new Map<string, AwaitedPrice>()
-  /** by coordinator and job, in the order in which they came */
+  /** by coordinator and job, in arrival order */
   readonly #waiting = new Map<string, AwaitedPrice>()
   readonly #rates = new RateLimiter(ASKED_BY_HOST, REMEMBERED_HOSTS)
 
-  /** the announcements that a script runs for, by the question's key */
+  /** announcements being priced, by request key */
   get asked(): ReadonlyMap<string, AwaitedPrice> {
     return this.#asked
   }
 
   /**
-   * Adds an announcement. A repeated one is not asked about twice, and one of a later round replaces the job's earlier
-   * one.
-   * @returns false when too many wait, or have come, that are charged alike
+   * Enqueues an announcement. Duplicates are priced once, and a later round replaces the job's earlier one.
+   * @returns false if its queue or rate limit is exceeded
    */
   wait(awaited: AwaitedPrice): boolean {
     if (this.#asked.has(keyOf(awaited))) return true
@@ -103,7 +101,7 @@ export class PriceQueue {
     return this.#rates.of(charged, since).tryTake(since)
   }
 
-  /** Takes out the next announcement to ask about; undefined when no script may start at the moment. */
+  /** Dequeues the next announcement; undefined if no script may start now. */
   next(): AwaitedPrice | undefined {
     if (this.#asked.size >= MOST_ASKED) return undefined
     let first: string | undefined
@@ -119,21 +117,21 @@ export class PriceQueue {
     return next
   }
 
-  /** Notes that a script runs for an announcement. Returns the question's key. */
+  /** Marks an announcement as being priced and returns its request key. */
   ask(awaited: AwaitedPrice): string {
     const key = keyOf(awaited)
     this.#asked.set(key, awaited)
     return key
   }
 
-  /** Notes that the script has ended. Returns the announcement that it ran for. */
+  /** Marks a script as finished and returns its announcement. */
   answered(key: string): AwaitedPrice | undefined {
     const awaited = this.#asked.get(key)
     this.#asked.delete(key)
     return awaited
   }
 
-  /** Drops what waits for a coordinator that has disconnected. Scripts that run for it count until they end. */
+  /** Drops a disconnected coordinator's queued announcements. Its running scripts count until they exit. */
   leave(coordinator: string): void {
     for (const [key, awaited] of this.#waiting) if (awaited.coordinator === coordinator) this.#waiting.delete(key)
   }

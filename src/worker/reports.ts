@@ -25,7 +25,7 @@ interface RunningTask {
 /** A worker as its owner sees it. Amounts are ByteChips in decimal text, times milliseconds since the epoch. */
 export interface WorkerStatus {
   readonly peerId: string
-  /** reduced: lends less than it could; suspended: running tasks wait; finishing: takes no new tasks */
+  /** reduced: offers less than its capacity; suspended: running tasks are paused; finishing: takes no new tasks */
   readonly state: 'working' | 'ready' | 'reduced' | 'suspended' | 'finishing' | 'draining'
   /** why it takes no work, or less than it could */
   readonly reason?: Reason
@@ -48,7 +48,7 @@ export interface WorkerStatus {
   readonly queued: number
   readonly coordinators: readonly { readonly peer: string; readonly admitted: boolean; readonly rejection?: Reason }[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
-  /** how prices are made, and why the owner's price script gave none the last time */
+  /** the pricing strategy, and the price script's latest failure */
   readonly price: {
     readonly strategy: PriceRules['strategy']
     readonly trouble?: { readonly at: number; readonly reason: Reason }
@@ -62,7 +62,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
   const { allowance } = owner
   const { exposure: text, exposureRemedy: remedy = '' } = state.offered
   const handedOver = [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING')
-  // the sandboxes get the next tasks ahead of time, and begin them when one ends
+  // tasks beyond the allowance were dispatched ahead and have not started
   const running = handedOver.slice(0, allowance.tasks)
   const why = whyNoNewWork(state) ?? allowance.reason
   const day = earningsToday(state, now)
@@ -126,7 +126,7 @@ function stateOf({ draining, owner: { allowance } }: WorkerState, running: numbe
   return running > 0 ? 'working' : 'ready'
 }
 
-/** What came of the work of one day, in UTC. */
+/** Totals for one UTC day. */
 export interface DayOfWork {
   readonly date: string
   readonly earned: string
@@ -134,18 +134,18 @@ export interface DayOfWork {
   readonly rejected: number
 }
 
-/** The days on which something was accepted or rejected, the last first. */
+/** Days with accepted or rejected results, newest first. */
 export function daysOfWork({ days }: WorkerState): readonly DayOfWork[] {
   return [...days]
     .map(([date, { amount, accepted, rejected }]) => ({ date, earned: formatByc(amount), accepted, rejected }))
     .sort((a, b) => (a.date < b.date ? 1 : -1))
 }
 
-/** How a worker and one coordinator stand with each other. Amounts are ByteChips in decimal text. */
+/** A worker's account with one coordinator. Amounts are ByteChips as decimal strings. */
 export interface CoordinatorAccount {
   readonly coordinator: string
   readonly connected: boolean
-  /** both sides agree on what happened before, and the worker takes its work */
+  /** the handshake succeeded and the worker accepts its work */
   readonly admitted: boolean
   /** price of the results it accepted */
   readonly earned: string
@@ -158,15 +158,15 @@ export interface CoordinatorAccount {
   /** price of leased and unfinished chunks */
   readonly leased: string
   readonly limit: string
-  /** price of results that it saw and did not pay */
+  /** price of results revealed but never paid */
   readonly lost: string
-  /** how it treated this worker, as it counts now: a number of results for each deed, of batches for draws */
+  /** decayed counts of its behaviour: in results, or in batches for audit draws */
   readonly reputation: CoordinatorReputation
-  /** why the worker takes no new work from it because of that */
+  /** set if that reputation blocks new work */
   readonly unfair?: Reason
   /** why the worker rejected it */
   readonly rejection?: Reason
-  /** two receipts of it that contradict each other */
+  /** two conflicting receipts that it signed */
   readonly proof?: EquivocationProof
 }
 
@@ -199,7 +199,7 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
   })
 }
 
-/** Faded counts change all the time. One decimal is enough for people, and keeps the wallet file from changing. */
+/** Rounds the continuously decaying counts to one decimal, so that the wallet file is not constantly rewritten. */
 function rounded(reputation: CoordinatorReputation): CoordinatorReputation {
   const counts = Object.entries(reputation).map(([name, value]: [string, number]) => [
     name,

@@ -7,7 +7,7 @@ import { OWNER_COMMAND } from './availability.ts'
 import { LAST_OFFER_SEQ } from './bidding.ts'
 import { freshWorker, type Offered, type WorkerConfig, type WorkerState } from './state.ts'
 
-/** Reads a worker's state back: the results it is bound to, its earnings, and what it remembers of coordinators. */
+/** Restores a worker's committed results, earnings and coordinator records. */
 export async function loadWorker(
   store: Store,
   signer: Signer,
@@ -19,15 +19,15 @@ export async function loadWorker(
   const stranger = [...records.values()]
     .flatMap(({ channel }) => channel.kept)
     .find(({ receipt }) => receipt.payee !== signer.self)
-  // coordinators do not know the new identity, so this worker would think that they lost their ledgers
+  // coordinators do not know the new identity, so they would appear to have lost their ledgers
   if (stranger !== undefined)
     throw new NightshiftError(
       'NS_E_CONFIG',
-      `the receipts in this data folder are those of ${stranger.receipt.payee}, ` +
+      `the receipts in this data directory belong to ${stranger.receipt.payee}, ` +
         `and its identity.key makes this node ${signer.self}`,
-      { remedy: 'put the identity.key back that belongs to them; without it choose another --data for the new node' }
+      { remedy: 'restore the matching identity.key, or choose another --data for the new node' }
     )
-  // the coordinator may have lost its acknowledgement as well, and may be about to fetch what it was shown
+  // assume that the acknowledgement was lost, and that the result was revealed and is about to be fetched
   for await (const [key, attempt] of ATTEMPTS.entries(store))
     fresh.attempts.set(key, { ...attempt, acknowledged: false, shown: 0 })
   for await (const [coordinator, earned] of EARNINGS.entries(store)) fresh.earnings.set(coordinator, earned)

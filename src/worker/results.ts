@@ -32,10 +32,10 @@ import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
 
-/** What a file takes in a list in memory, beside its path. */
+/** Memory per file list entry, excluding the path. */
 const FILE_BYTES = 150
 
-/** A task has ended, by itself or because it was cancelled. */
+/** Handles a task that finished or was cancelled. */
 export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, content: readonly string[]): void {
   const { attempts, cancelled } = turn.state
   const { slotMs = 0, waitedMs = 0, idleMs = 0 } = result.held ?? {}
@@ -47,19 +47,19 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   if (attempt === undefined || !result.ok) turn.forget(content)
   if (task?.state !== 'RUNNING') return
   if (attempt === undefined || (!result.ok && !isTakenBack(result))) countWastedTime(turn, task, ranMs)
-  // a cancelled task gets nothing of its charge back, or recalling work would be a way to get more than a share
+  // no refund for cancelled tasks, or recalls could be used to exceed the fair share
   const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
-  // else tasks that end just before their content is late would keep all slots empty, for next to nothing
+  // charge idle time too, or tasks that end just before their content is late could idle all slots almost for free
   turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
   const hasRun = attempt !== undefined && (result.ok || result.usage.wallMs > 0)
   if (hasRun) turn.state.unrunLeases.get(task.charged)?.giveBack()
   if (attempt !== undefined) keepResult(turn, key, task, result, content)
-  // a task can also fail after a long wait for its content
+  // a failed task may have spent its time waiting for content
   giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)
 }
 
-/** The worker keeps the result of a task and commits to it, or tells the coordinator why there is none. */
+/** Stores a task's result and commits to it, or reports the failure. */
 function keepResult(
   turn: WorkerTurn,
   key: string,
@@ -82,7 +82,7 @@ function keepResult(
     turn.forget(content)
     removeAttempt(turn, key, attempt)
     countWastedTime(turn, attempt, usage.wallMs)
-    const why = reason('BUSY', 'no memory is left for the list of its result files until others are decided and paid')
+    const why = reason('BUSY', 'no memory is left for its result file list until other results are settled')
     return turn.send(coordinator, { decline: { attempt: id, reason: why } })
   }
   const finished: FinishedAttempt = {
@@ -108,7 +108,7 @@ function keepResult(
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
   else storeResult(turn, finished)
   if (attempt.showAtOnce !== true) return sendCommit(turn, finished)
-  // should this get lost, a commitment follows as for any other result
+  // if this reveal is lost, a normal commitment follows
   finished.commitSentAtMs = turn.now
   finished.state = 'REVEALED'
   attempts.show(finished, turn.now)
@@ -116,9 +116,9 @@ function keepResult(
 }
 
 /**
- * A task that ran for longer than its lease pays for lowers the credit of its coordinator: else a lease for a moment
- * would have the machine for a day. Rests of the machine do not count. Processor time would say less: apps can hide it,
- * and not every container engine tells it.
+ * Charges run time beyond what the lease pays for against the coordinator's credit, or a short lease could hold the
+ * machine for a day. Uses wall time without duty cycle pauses: apps can hide CPU time, and not every container engine
+ * reports it.
  */
 function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage): void {
   const unpaid = unpaidFor(task, wallMs * runShareOf(turn.state))
@@ -126,8 +126,8 @@ function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage):
 }
 
 /**
- * True where the owner ended the task. One that wrote too much, or lost its place to another, is given back too: a
- * coordinator can bring both about once its app has printed the answer.
+ * Whether the owner evicted the task. Excludes output overflow and preemption, which a coordinator can provoke after
+ * its app has logged the answer.
  */
 function isTakenBack({ givenBack, code }: FailedTask): boolean {
   return givenBack !== undefined && givenBack.code !== 'BUSY' && code === 'CANCELLED'
@@ -158,7 +158,7 @@ function sendFailure(turn: WorkerTurn, { coordinator, id }: LeasedTask, result: 
   })
 }
 
-/** The worker does not bid for an image that it could not have from a coordinator before this time is over. */
+/** How long the worker stops bidding on an image that it failed to get from a coordinator. */
 const IMAGE_RETRY_MS = 300_000
 
 function rememberImage({ state, now }: WorkerTurn, peer: string, { image, code, message }: FailedTask): void {
@@ -166,7 +166,7 @@ function rememberImage({ state, now }: WorkerTurn, peer: string, { image, code, 
   state.failedImages.set(`${peer} ${image}`, { until: now + IMAGE_RETRY_MS, reason: reason(code, message) })
 }
 
-/** Binds this worker to a result without revealing it. From then on the result must outlast a crash. */
+/** Commits to a result without revealing it. From then on the result must survive a crash. */
 export function sendCommit(turn: WorkerTurn, attempt: FinishedAttempt): void {
   if (attempt.isUnstored === true) storeResult(turn, attempt)
   attempt.commitSentAtMs = turn.now
@@ -179,15 +179,12 @@ function commitmentOf(self: string, { id, outcome }: FinishedAttempt): Uint8Arra
   return commitment(id, self, fromHex(outcome.value), fromHex(outcome.nonce))
 }
 
-/**
- * A result is shown no more often, as each time costs a signature. A coordinator that hears nothing gives up earlier.
- */
+/** Each reveal costs a signature. An honest coordinator stops retrying before this limit. */
 const MOST_SHOWN = LIMITS.resultReveals
 
 /**
- * A result rests so long before it is shown again, milliseconds for each file in its message: requests are short, and
- * thousands of results with hundreds of files can be here. With the most files it is half the time after which a
- * coordinator asks again.
+ * Cooldown between reveals of a result, against amplification: a short request can name thousands of results with
+ * hundreds of files each. At most half the coordinator's retry interval.
  */
 const REST_MS_PER_FILE = 5
 
@@ -195,17 +192,17 @@ function rests({ shownAtMs = -Infinity, outcome: { files, fileList } }: Finished
   return fileList === undefined && Math.abs(now - shownAtMs) < files.length * REST_MS_PER_FILE
 }
 
-/** Reveals the results of a batch, if the request names the commitments that this worker made. */
+/** Reveals a batch of results if the request matches this worker's commitments. */
 export function onRevealRequest(turn: WorkerTurn, peer: string, request: RevealRequest): void {
   const { attempts, self } = turn.state
   const keys = new Set(request.attempts.map(wire => localKey(peer, wire)))
   if (keys.size < request.attempts.length)
-    return turn.warn('a reveal was asked of one attempt several times at once', { coordinator: peer })
+    return turn.warn('a reveal request lists an attempt more than once', { coordinator: peer })
   const found = [...keys].map(key => attempts.get(key)).filter(attempt => attempt !== undefined && isFinished(attempt))
   if (found.some(({ shown = 0 }) => shown >= MOST_SHOWN))
-    return turn.warn(`a result was shown ${MOST_SHOWN} times and is asked for again`, { coordinator: peer })
+    return turn.warn(`a result was requested again after ${MOST_SHOWN} reveals`, { coordinator: peer })
   if (found.length < request.attempts.length)
-    turn.warn('a reveal was asked of an attempt that is not here', { coordinator: peer })
+    turn.warn('a reveal request lists an unknown attempt', { coordinator: peer })
   else {
     const commitments = found.map(attempt => commitmentOf(self, attempt))
     if (Buffer.compare(merkleRoot(commitments), request.merkleRoot) !== 0) {
@@ -224,7 +221,7 @@ function reveal(turn: WorkerTurn, attempt: FinishedAttempt): void {
   const work = { inputHash: attempt.input.sha256, ...outcome.ran, specHash: attempt.spec.sha256 }
   const attestation = { worker: self, ...id, ...work, coordinator, resultHash: outcome.value, exitCode: 0 }
   if (attempt.state !== 'ACCEPTED') attempt.state = 'REVEALED'
-  // it asks for what it knows of
+  // the request implies that it has the commitment
   attempt.acknowledged = true
   turn.state.attempts.show(attempt, turn.now)
   turn.sendWithNext(coordinator, { reveal: shown(attempt, signAttestation(attestation, signer)) })
@@ -253,14 +250,14 @@ function usageToWire({ wallMs, cpuMs, peakMemoryBytes, outputBytes = 0 }: Usage)
   }
 }
 
-/** The coordinator accepts or rejects a result. */
+/** Handles the coordinator's acceptance or rejection of a result. */
 export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): void {
   if (verdict.attempt === undefined) return
   const key = localKey(peer, verdict.attempt)
   const attempt = turn.state.attempts.get(key)
   if (attempt === undefined) return
   const about = { coordinator: peer, ...attempt.id }
-  if (!isFinished(attempt)) return turn.warn('a verdict came on a task that has no result yet', about)
+  if (!isFinished(attempt)) return turn.warn('received a verdict for a task that has no result yet', about)
   if (!verdict.accepted) {
     countEarnings(turn, peer, { rejected: 1 })
     turn.warn(`result rejected: ${verdict.reason?.text ?? ''}`, about)
@@ -284,15 +281,15 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
 }
 
 /**
- * Rejections that rest on an app's result checker. Bytes can show neither that these are right nor that they are wrong,
- * so they count half: a coordinator that always gives such a reason becomes unfair a little later.
+ * Rejections by a result checker cannot be verified from the bytes, so they count half. A coordinator that always
+ * cites one is still judged unfair, only later.
  */
 const BY_RESULT_CHECKER: readonly string[] = ['RESULT_CHECKER_FAILED', 'RESULT_CHECKER_REJECTED']
 const HALF = 0.5
 
 /**
- * A rejection is fair only with evidence: another worker's signature under another result of this very chunk. Results
- * that are revoked with it come of the same reason, which counts once.
+ * A rejection is fair only with evidence: another worker's signed, different result for the same chunk. Revocations
+ * share the original rejection's cause and are not counted again.
  */
 function noteRejectedResult(
   turn: WorkerTurn,
@@ -326,12 +323,12 @@ function evidenceAgainstMe(turn: WorkerTurn, coordinator: string, wire: WireEvid
   }
 }
 
-/** The receipt for an accepted result may arrive this long after the coordinator first says that it has ended. */
+/** Grace period for an accepted result's receipt, from when the coordinator first reports the attempt as closed. */
 const RECEIPT_DUE_MS = 60_000
 
 /**
- * The coordinator does not want an attempt any more.
- * @param code its reason; undefined when it only says that it does not know the attempt
+ * Handles a recalled attempt.
+ * @param code the reason; undefined if the coordinator just does not know the attempt
  */
 export function onRecall(turn: WorkerTurn, peer: string, wire: WireAttempt | undefined, code?: string): void {
   if (wire === undefined) return

@@ -4,7 +4,7 @@ import { partsOfMachine } from './eligibility.ts'
 import { boundsOf, Shares } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
-/** @param wait undefined once the content is here */
+/** @param wait undefined once the content has arrived */
 export function noteContentWait({ state }: WorkerTurn, key: string, wait: ContentWait | undefined): void {
   const attempt = state.attempts.get(key)
   if (attempt?.state !== 'RUNNING') return
@@ -13,10 +13,9 @@ export function noteContentWait({ state }: WorkerTurn, key: string, wait: Conten
 }
 
 /**
- * Hands waiting leases to the sandbox: those of one coordinator in the order they came, and among coordinators so that
- * each gets an equal part of the machine's time. The sandbox gets a few more than it can run, so that it can fetch the
- * next input without waiting for a turn. Tasks whose content is late count for their own coordinator alone. What an app
- * needs on the disk is kept for it: one that does not fit beside those that run waits, and others go first.
+ * Dispatches queued leases: FIFO per coordinator, fair-queued by run time across coordinators. A few extra are
+ * dispatched so that their input is prefetched. Tasks with late content count only against their own coordinator. A
+ * task whose disk reservation does not fit is skipped for now.
  */
 export function startQueued(turn: WorkerTurn): void {
   const { attempts, config, queue } = turn.state
@@ -47,7 +46,7 @@ export function startQueued(turn: WorkerTurn): void {
     if (charged === undefined) return
     const most = config.slots * (1 + tasksAhead(queue.runMs(charged)))
     if (running >= most && running - givingWayTo(turn, charged, fetching) >= most) {
-      // its wait is charged only when its tasks end, so it may seem to be first in line
+      // content waits are charged only on completion, so it may be first in the queue undeservedly
       waiting.delete(charged)
       const second = queue.next(waiting.keys())
       const its = fetching.filter(task => task.charged === charged)
@@ -72,20 +71,20 @@ export function startQueued(turn: WorkerTurn): void {
 }
 
 /**
- * How many tasks of others that wait for their content keep no place from this one: it had no more of the machine than
- * they, with that wait. Else a stranger could take all places whenever no other lease waits, and for seconds each time.
+ * Counts others' downloading tasks that yield to `charged` because, including that wait, they have had at least as
+ * much time. Otherwise an untrusted peer could block all slots for seconds whenever the queue is empty.
  */
 function givingWayTo({ state, now }: WorkerTurn, charged: string, fetching: readonly StartedAttempt[]): number {
   const ofOthers = fetching.filter(task => task.charged !== charged)
   return ofOthers.filter(task => state.queue.leadMs(charged, task.charged) <= now - task.begunAtMs).length
 }
 
-/** Large tasks run one by one: two for each slot would keep others waiting for weeks. */
+/** Large untrusted tasks count as several: they run serially, so two per slot could block others for weeks. */
 function placesOf(state: WorkerState, task: LeasedTask): number {
   return coordinatorPolicy(state, task.coordinator).enforcesQuotas ? slotsTakenBy(state, task) : 1
 }
 
-/** The tasks handed over in advance for each slot take about this long together. */
+/** Target total run time of the tasks dispatched ahead per slot. */
 const AHEAD_MS = 500
 const MOST_AHEAD = 16
 
@@ -93,20 +92,20 @@ function tasksAhead(runMs: number): number {
   return Math.min(MOST_AHEAD, Math.max(1, Math.ceil(AHEAD_MS / runMs)))
 }
 
-/** When the slot became free that was taken last; 0 while some were never used, milliseconds. */
+/** When the most recently taken slot became free; 0 until all slots have been used. */
 export function slotFreeAt({ ends, config }: Pick<WorkerState, 'ends' | 'config'>): number {
   return ends[ends.length - config.slots] ?? 0
 }
 
-/** A task that takes all memory, cores or GPUs counts as one in each slot. */
+/** A task's dominant resource share, in slots: one that uses all memory, cores or GPUs counts as every slot. */
 export function slotsTakenBy(state: WorkerState, { announced }: LeasedTask): number {
   return Math.max(1, state.owner.allowance.tasks * Math.max(...partsOfMachine(state, announced)))
 }
 
 /**
- * Charges a coordinator for the slot time of a task that has ended. That time begins when the slot became free, so it
- * includes the transfer of content; it is at least the time that the task ran, and has none of its wait for others.
- * @returns that time, milliseconds
+ * Charges a finished task's slot time to its coordinator. It counts from when the slot became free, so it includes
+ * content transfer but not queueing, and is at least the run time.
+ * @returns the slot time, milliseconds
  */
 export function endRun(
   state: WorkerState,

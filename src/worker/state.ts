@@ -25,32 +25,32 @@ import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
 import { Tally } from '../billing/worker/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 
-/** What a worker was started with. */
+/** Startup configuration. */
 export interface WorkerConfig {
-  /** what the last bits of results depend on here; unset when unknown: no app that needs to know runs here */
+  /** identifies this machine's floating-point behaviour; if unset, apps that depend on it do not run here */
   readonly numericClass?: string
-  /** tasks at a time */
+  /** concurrent tasks */
   readonly slots: number
   /** price relative to the suggested tariff, per mille */
   readonly priceLevel: number
   readonly price?: Partial<PriceRules>
-  /** image lists that apply beside those in the owner's settings */
+  /** applied in addition to the image lists in the owner's settings */
   readonly images?: OwnerRules['images']
   readonly isolation: Isolation
   readonly operator: string
-  /** what its owner calls the machine */
+  /** display name */
   readonly name?: string
-  /** coordinators of this machine's owner: only their apps may call its programs */
+  /** the owner's coordinators; only their apps may call installed programs */
   readonly own?: ReadonlySet<string>
-  /** the machine at the start; `WorkerState.machine` is the machine now */
+  /** at startup; `WorkerState.machine` has the current values */
   readonly hardware: Hardware
   readonly memoryMiB: number
   readonly cores: number
-  /** what a new coordinator may owe, units */
+  /** credit limit for a new coordinator, units */
   readonly creditLimit: bigint
 }
 
-/** A worker between two turns. Whatever the database does not keep is lost with the process. */
+/** In-memory state between turns. Only what is written to the database survives a restart. */
 export interface WorkerState {
   readonly self: string
   readonly config: WorkerConfig
@@ -58,47 +58,47 @@ export interface WorkerState {
   extension?: WorkerExtension
   /** connected coordinators */
   readonly coordinators: Map<string, CoordinatorView>
-  /** what is kept of every coordinator this worker ever worked for */
+  /** persistent records of the coordinators this worker has worked for */
   readonly records: Map<string, CoordinatorRecord>
-  /** by coordinator and attempt, in the order of their leases */
+  /** by coordinator and attempt, in lease order */
   readonly attempts: Attempts
-  /** keys of the last attempts that ended here, so that a repeated lease is not run, and paid, twice */
+  /** recently ended attempts, so that a duplicate lease is not run and paid twice */
   readonly ended: BoundedMap<string, true>
-  /** tasks that the sandbox is about to end, by the same keys */
+  /** cancelled tasks that the sandbox has not stopped yet */
   readonly cancelled: Map<string, StartedAttempt>
   readonly earnings: Map<string, Earnings>
   /** by date in UTC, see `credit.ts` */
   readonly days: Map<string, Earnings>
   readonly owner: OwnerState
-  /** batches that were revealed and whose draw has not come, oldest first */
+  /** revealed batches awaiting their audit draw, oldest first */
   readonly dueDraws: BoundedMap<string, DueDraw>
-  /** by coordinator and job, in the order of their last messages */
+  /** by coordinator and job, least recently updated first */
   readonly auctions: BoundedMap<string, AuctionView>
-  /** work that new coordinators of one host had for nothing, units, and until when it counts, milliseconds */
+  /** unpaid work done for each host's new coordinators, and when that record expires */
   readonly hostLosses: BoundedMap<string, { readonly units: bigint; readonly until: number }>
-  /** the same of what they owe for results that they count in sums */
+  /** the same for their debt on results billed in aggregate */
   readonly newcomersSums: WorkerState['hostLosses']
-  /** how many more leases the strangers of a host may give that never run, see `countUnrun` */
+  /** per-host rate limit on leases that never run, see `countUnrun` */
   readonly unrunLeases: BoundedMap<string, TokenBucket>
   /** divides the machine's time among coordinators */
   readonly queue: FairQueue
   /** messages that may wait for the next frame to a coordinator */
   readonly delayed: DelayedMessages
-  /** when the last tasks ended, as many as there are slots, milliseconds */
+  /** end times of the latest tasks, one per slot, milliseconds */
   readonly ends: number[]
   /** announcements that wait for the owner's price script */
   readonly priceQueue: PriceQueue
-  /** why the owner's price script gave no price the last time */
+  /** the price script's latest failure */
   priceTrouble?: { readonly at: number; readonly reason: Reason }
   offered: Offered
   machine: Machine
-  /** images that could not be had, by their coordinator, and until when this worker does not bid for them */
+  /** failed images by coordinator, and when bidding on them resumes */
   readonly failedImages: BoundedMap<string, { readonly until: number; readonly reason: Reason }>
   offerSeq: number
-  /** time of the last tick, and since when they have come without a long break, milliseconds */
+  /** time of the last tick, and start of the current period without a long outage, milliseconds */
   tickedAt?: number
   hereSince?: number
-  /** takes nothing more: its owner asked for it and can take it back, or the process is about to end */
+  /** `asked`: by the owner, reversible; `stopping`: the process is shutting down */
   draining?: 'asked' | 'stopping'
 }
 
@@ -106,24 +106,24 @@ export interface WorkerState {
 export interface CoordinatorView {
   readonly peer: string
   /**
-   * the host network of a stranger, or an address that many may have: keys cost nothing, so all coordinators there have
-   * one share of the machine
+   * an untrusted peer's host network or shared address. All coordinators there get one fair share, against Sybil
+   * attacks
    */
   readonly network?: string
   nextHeartbeatMs: number
   nextOfferMs: number
   nextSettleRequestMs: number
-  /** both sides agree on who it is and on what it has paid; before that only its receipts are taken */
+  /** the handshake succeeded; until then only receipts are accepted */
   admitted: boolean
   /** why this worker rejected it */
   rejection?: Reason
-  /** how often it may say which start it is */
+  /** rate limit on incarnation claims */
   readonly starts: TokenBucket
-  /** when to greet it again, because it said so too often, milliseconds */
+  /** when to retry a rate-limited handshake */
   greetAgainMs?: number
-  /** the latest one: leases that it named hold for so long after it was sent */
+  /** the latest acknowledged heartbeat; its leases are valid for `ttlMs` after it was sent */
   answeredHeartbeat?: { readonly sentAtMs: number; readonly ttlMs: number }
-  /** the connection ends at the next tick */
+  /** disconnect on the next tick */
   hangUp?: boolean
   /** by job */
   readonly bids: BoundedMap<string, StandingBid>
@@ -133,7 +133,7 @@ export interface CoordinatorView {
   offered?: { readonly slots: number; readonly at: number }
 }
 
-/** What the machine can run at the moment: a container engine may go away and come back. */
+/** What the machine can currently run. Changes when the container engine stops or starts. */
 export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
@@ -141,38 +141,38 @@ export interface Offered {
   readonly containerGpus?: ContainerGpuLimits | undefined
   /** platforms that have no sandbox here, and so run only the owner's jobs */
   readonly ownerOnly?: readonly string[]
-  /** why containers are for jobs of the owner alone */
+  /** why containers are restricted to the owner's jobs */
   readonly exposure?: string
-  /** what the owner can do about that */
+  /** how to lift that restriction */
   readonly exposureRemedy?: string
-  /** true in a private network, whose coordinators count as the owner's for that */
+  /** in a private network, whose coordinators are exempt from that restriction */
   readonly isPrivate?: boolean
 }
 
-/** The machine as it was last seen, and as it is advertised. */
+/** The machine as last observed and advertised. */
 export interface Machine {
   readonly hardware: Hardware
-  /** most cores and memory that may be lent: all there is, or less if the owner said so at the start */
+  /** maximum cores and memory to offer: the hardware's, capped by startup options */
   readonly cores: number
   readonly memoryMiB: number
   /** empty when unknown */
   readonly numericClass: string
-  /** measured over its last transfers of content, bytes per second; 0 when unknown */
+  /** measured over recent transfers, bytes per second; 0 when unknown */
   readonly bandwidth: number
   /** benchmark of one core, 1000 for the reference machine; 0 when unknown */
   readonly speed: number
-  /** what apps of its owner can call here; unset until it is known */
+  /** programs available to the owner's apps; unset until detected */
   readonly tools?: MachineTools
 }
 
-/** The oldest entries beyond these numbers are dropped. */
+/** Capacities of the bounded maps, which evict their oldest entries. */
 const MOST_ENDED = 10_000
 const MOST_DUE_DRAWS = 1024
 const MOST_AUCTIONS = 200
 const MOST_HOSTS = 10_000
 const MOST_FAILED_IMAGES = 1000
 
-/** A worker that knows no coordinator yet. */
+/** Initial state, with no known coordinators. */
 export function freshWorker(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
   const { hardware, cores, memoryMiB, numericClass = '' } = config
   return {
@@ -203,10 +203,9 @@ export function freshWorker(signer: Signer, config: WorkerConfig, offered: Offer
   }
 }
 
-/** Everything that can happen to a worker. */
 export type WorkerEvent =
   | { readonly kind: 'tick' }
-  /** `network`: the host network of a stranger, where it is known */
+  /** `network`: an untrusted peer's host network, if known */
   | { readonly kind: 'peer-up'; readonly peer: string; readonly role: string; readonly network?: string }
   | { readonly kind: 'peer-down'; readonly peer: string }
   | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
@@ -217,7 +216,7 @@ export type WorkerEvent =
       readonly result: TaskResult
       readonly content: readonly string[]
     }
-  /** what a task needs has not come for a while, or is here after all */
+  /** a task's content is delayed, or has arrived after a delay */
   | { readonly kind: 'content-wait'; readonly key: string; readonly wait: ContentWait | undefined }
   /** hashes of content that no sandbox needs any more */
   | { readonly kind: 'unused'; readonly content: readonly string[] }
@@ -225,18 +224,18 @@ export type WorkerEvent =
   | { readonly kind: 'machine'; readonly machine: Partial<Machine> }
   /** `stops`: the process ends afterwards */
   | { readonly kind: 'drain'; readonly stops?: boolean }
-  /** the owner's price script has answered, or failed */
+  /** the price script returned or failed */
   | { readonly kind: 'priced'; readonly key: string; readonly answer: PriceAnswer }
   | { readonly kind: 'owner'; readonly news: OwnerNews }
 
-/** What the owner changed, or what was seen of the machine's use. `command: null` ends a command given by hand. */
+/** New owner rules, observed usage or a manual command. `command: null` clears the command. */
 export interface OwnerNews {
   readonly rules?: OwnerRules
   readonly seen?: Conditions
   readonly command?: OwnerCommand | null
 }
 
-/** `givenBack`: the task did not fail; the machine's owner wanted it to end. */
+/** `givenBack`: the task was evicted rather than failed, and its lease is declined. */
 export type TaskResult = { readonly held?: Held } & (
   | ({ readonly ok: true } & Outcome)
   | {
@@ -252,32 +251,31 @@ export type TaskResult = { readonly held?: Held } & (
     }
 )
 
-/** What a turn asks the world to do once its writes are on disk. */
+/** Side effects to run once a turn's writes are durable. */
 export type WorkerEffect =
   | { readonly kind: 'run'; readonly key: string; readonly task: LeasedTask }
   | { readonly kind: 'cancel'; readonly key: string }
-  /** gives a task back unless it has begun to run: only the sandbox knows which of those that it has still wait */
+  /** returns a task unless it has started, which only the sandbox knows */
   | { readonly kind: 'withdraw'; readonly key: string; readonly why: Reason }
   /** deletes content that no attempt needs any longer */
   | { readonly kind: 'forget'; readonly hashes: readonly string[] }
-  /** the core knows what came of this task: its own locks on content end */
+  /** releases a task's content locks, now that the core has its result */
   | { readonly kind: 'release'; readonly key: string }
   /** sets what may run from now on */
   | { readonly kind: 'allow'; readonly allowance: Allowance & { readonly runShare: number } }
-  /** has a sandbox start while the auction goes on, so that the first task need not wait for one */
+  /** prestarts a sandbox during the auction, to cut the first task's latency */
   | { readonly kind: 'expect-task'; readonly platform: string; readonly appHash: string }
-  /** asks the owner's price script; the answer comes as a `priced` event */
+  /** runs the price script; the result arrives as a `priced` event */
   | { readonly kind: 'price'; readonly question: PriceQuestion }
-  /** ends the connection to a coordinator */
   | { readonly kind: 'disconnect'; readonly peer: string; readonly why: string }
   | LogNote
 
 export class WorkerTurn extends NodeTurn<WorkerState, WorkerEffect> {
-  /** hashes of content that this turn's events let go */
+  /** hashes of content released in this turn */
   readonly forgotten = new Set<string>()
   #tally: Tally | undefined
 
-  /** made once for all events of the turn, and kept up to date */
+  /** built once per turn, then updated incrementally */
   get tally(): Tally {
     if (this.#tally !== undefined) return this.#tally
     const tally = new Tally(this.state)
@@ -285,43 +283,43 @@ export class WorkerTurn extends NodeTurn<WorkerState, WorkerEffect> {
     return (this.#tally = tally)
   }
 
-  /** Lets content go. It is deleted only if no attempt needs it at the end of the turn. */
+  /** Releases content, which is deleted at the end of the turn unless an attempt references it. */
   forget(hashes: Iterable<string>): void {
     for (const sha256 of hashes) this.forgotten.add(sha256)
   }
 }
 
-/** This worker's last bid for a job. It works on no other terms. */
+/** This worker's latest bid for a job. Leases must match it. */
 export interface StandingBid {
   /** the job, as its coordinator announced it */
   readonly announce: Announce
   /** units for the announced work */
   readonly price: bigint
   readonly slots: number
-  /** it is for one run beyond the credit */
+  /** for one run beyond the credit limit */
   readonly isExtra: boolean
   /** when it was made, milliseconds */
   readonly at: number
 }
 
-/** A batch that was revealed. Its coordinator still has to show which of its results it audited. */
+/** A revealed batch whose coordinator has yet to disclose its audit draw. */
 export interface DueDraw extends Pick<WorkerAttempt, 'coordinator' | 'member'> {
   readonly members: readonly BatchMember[]
   readonly since: number
 }
 
-/** The last round of a job's auction that this worker was asked in. Amounts are ByteChips in decimal text. */
+/** The latest auction round announced to this worker for a job. Amounts are ByteChips as decimal strings. */
 export interface AuctionView {
   readonly coordinator: string
   readonly job: string
   readonly app: string
   readonly round: number
-  /** when it was last asked, milliseconds */
+  /** time of the latest announcement, milliseconds */
   readonly at: number
-  /** rounds of the job in which it was asked */
+  /** number of announcements */
   readonly times: number
   readonly asked: { readonly chunks: number; readonly workMs: number; readonly maxPrice: string }
-  /** `bid`: the coordinator has not said what came of the bid */
+  /** `bid`: the outcome is not known yet */
   readonly state: 'bid' | 'no-bid' | 'won' | 'lost' | 'unneeded'
   readonly bid?: { readonly price: string; readonly slots: number }
   /** why it did not bid, lost or was not needed */
@@ -336,7 +334,7 @@ export interface WorkerExtension {
   readonly walletFields: object
   /** added to the report on a coordinator's account */
   accountFields(coordinator: string): object
-  /** added to the greeting */
+  /** added to the resume message */
   resumeFields(coordinator: string): Partial<Resume>
   onNetting(turn: WorkerTurn, coordinator: string, netting: Netting): void
 }

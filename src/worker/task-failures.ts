@@ -5,13 +5,13 @@ import type { FailedOutcome, TaskSpec, Usage } from '../model/task.ts'
 import type { Pass } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 
-/** What a sandbox says of a task that failed. */
+/** Converts a sandbox failure into a task result. */
 export function failedResult({ failureClass, code, message, exitCode, logs }: FailedOutcome, usage: Usage) {
   return {
     ok: false as const,
     failureClass,
     code,
-    // an app chooses some of its words, and a longer message is not sent
+    // partly app-controlled, and an oversized message would not be sent
     message: message.slice(0, LIMITS.reasonChars),
     exitCode: exitCode ?? 0,
     stderrTail: logs.stderr.slice(-LIMITS.reasonChars),
@@ -29,7 +29,7 @@ const TRANSPORT_FAILURES: Partial<Record<ErrorCode, 'INPUT_UNAVAILABLE' | 'SPEC_
 }
 const NOTHING_USED = { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0 }
 
-/** A failure before or after the app ran. This node is not to blame for a broken specification or connection. */
+/** A failure before or after the app ran. An invalid spec or broken connection is not classed as this node's fault. */
 export function failureOutsideSandbox(error: unknown, isCancelled: boolean): TaskResult {
   const { code, message } = asNightshiftError(error)
   const transportCode = isCancelled ? 'CANCELLED' : TRANSPORT_FAILURES[code]
@@ -44,7 +44,7 @@ export function failureOutsideSandbox(error: unknown, isCancelled: boolean): Tas
   }
 }
 
-/** The result of a task that ended for the machine's owner, or for an older task; undefined for other tasks. */
+/** The result of a task evicted by the owner or by preemption; undefined otherwise. */
 export function givenBack({ givesUp, why }: Pick<Pass, 'givesUp' | 'why'>): TaskResult | undefined {
   const because = why()
   return because === undefined
@@ -52,7 +52,7 @@ export function givenBack({ givesUp, why }: Pick<Pass, 'givesUp' | 'why'>): Task
     : ({ ...failureOutsideSandbox(givesUp.reason, true), givenBack: because } as TaskResult)
 }
 
-/** Turns a result that no coordinator may accept into a failure of the app, before the worker commits to it. */
+/** Turns an invalid file list into an app failure before the worker commits to it. */
 export function checkFiles(result: TaskResult, spec: TaskSpec): TaskResult {
   const problem = result.ok ? fileListProblem(result.files, spec.limits) : undefined
   if (problem === undefined) return result

@@ -47,22 +47,22 @@ interface TaskServices {
   readonly bounds: () => TaskBounds
   readonly admission: Admission
   readonly gpus?: { readonly hasWaitingCommand: boolean }
-  /** why the owner does not want an image of this name; undefined when it may run */
+  /** why the owner denies this image, if so */
   readonly unwanted: (image: string) => Reason | undefined
   /** whether a coordinator belongs to this machine's owner */
   readonly isOwn: (coordinator: string) => boolean
-  /** told when the content of a task does not come for a while, and when it is here after all */
+  /** called when a task's content is delayed, and again when it arrives */
   readonly onWait: (key: string, wait: ContentWait | undefined) => void
-  /** told of content that no task here uses any more */
+  /** called with content that tasks no longer use */
   readonly onUnused: (content: readonly string[]) => void
 }
 
-/** Lets a test cluster make a worker misbehave. Production passes an empty one. */
+/** Fault injection hooks for test clusters. Empty in production. */
 export interface TaskHook {
   /** called when an app has run, before its result counts; returns the usage to report */
   readonly afterRun?: (usage: Usage, signal: AbortSignal) => Promise<Usage>
   readonly changeResult?: (result: TaskResult, blobs: BlobStore, signal: AbortSignal) => Promise<TaskResult>
-  /** false for a message that is not sent */
+  /** return false to drop the message */
   readonly maySend?: (message: Message) => boolean
 }
 
@@ -71,7 +71,7 @@ interface ReadyTask extends JobBundle {
   readonly key: string
   readonly task: LeasedTask
   readonly input: readonly InputFile[]
-  /** held in memory while the task runs, and nowhere else */
+  /** in memory only, for the duration of the task */
   readonly secrets: Variables
 }
 
@@ -80,9 +80,9 @@ export class TaskRunner {
   readonly #services: TaskServices
   readonly #bundles: JobBundles
   readonly #pool: WarmPool
-  /** the latest of each task, by its key */
+  /** each task's current admission permit */
   readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
-  /** of hosts, to wait for an image */
+  /** one image fetch per untrusted host while the disk is nearly full */
   readonly #turns = new Limiter(1)
   #imageParts = 0
 
@@ -104,7 +104,7 @@ export class TaskRunner {
     })
   }
 
-  /** To be called when the owner lends less: apps that no task uses may be in the way. */
+  /** Evicts unused apps. Call when the available resources shrink. */
   makeRoom(): void {
     this.#bundles.forgetUnused()
   }
@@ -114,14 +114,14 @@ export class TaskRunner {
     await this.#pool.close()
   }
 
-  /** Gives a task back that still waits for its content or for a slot. */
+  /** Returns a task that is still waiting for content or a slot. */
   withdraw(key: string, why: Reason): void {
     this.#passes.get(key)?.withdraw(why)
   }
 
   /**
-   * Never rejects: every failure is a result with its class and a reason in words. The content that the task fetched or
-   * made stays locked under `key` until the caller unlocks it.
+   * Never rejects: failures are returned as classified results. The task's inputs and outputs stay locked under `key`
+   * until the caller unlocks them.
    */
   async run(key: string, task: LeasedTask, signal: AbortSignal): Promise<TaskResult> {
     const { admission, hook, blobs, log, onWait } = this.#services
@@ -145,14 +145,14 @@ export class TaskRunner {
         pass.leave()
         if ('ok' in image) return givenBack(pass) ?? image
         try {
-          // content that is here already comes whatever the signal says
+          // cache hits do not check the signal
           until.throwIfAborted()
           return checkFiles(
             await this.#runAdmitted({ task, ...bundle, key, input, secrets }, signal, times),
             bundle.spec
           )
         } finally {
-          image.letGo()
+          image.release()
         }
       })
       log.debug({ task: taskId(task.id), chunk: task.id.chunk, ok: result.ok }, 'the app has run')
@@ -193,8 +193,8 @@ export class TaskRunner {
     if (mayUse) await lock()
     let size = mayUse ? await blobs.size(sha256) : undefined
     if (size === undefined) {
-      // What others send is locked once it has come: a few bytes that never end would keep large content of that hash.
-      // It is fetched although it is here, or has come from another coordinator just now.
+      // Lock untrusted content only once it has arrived, or a stalled transfer could pin a large blob with that hash.
+      // Fetch it even if cached or just received from another coordinator, as proof of possession.
       if (mayUse && !isOwn(coordinator)) {
         locks.unlock(owner, [sha256])
         onUnused([sha256])
@@ -203,7 +203,7 @@ export class TaskRunner {
       const into = isOwn(coordinator) ? blobs : { has: () => Promise.resolve(false), put }
       await transport.fetch(coordinator, { sha256, size: ref.size }, into, signal)
       given.add(coordinator, sha256)
-      // what has come in another way meanwhile was not fetched, and nothing has compared its size
+      // if the blob arrived by another route, the fetch was skipped and its size is unchecked
       size = await blobs.size(sha256)
     }
     if (size !== ref.size)
@@ -213,20 +213,20 @@ export class TaskRunner {
       )
   }
 
-  /** Fetches the image of a container, which stays until it is let go; or says why the task fails without it. */
+  /** Fetches a container's image and pins it until released, or returns the task's failure. */
   async #fetchImage(
     { coordinator, charged, cacheUser }: LeasedTask,
     { spec: { platform, container } }: JobBundle,
     signal: AbortSignal
-  ): Promise<TaskResult | { readonly letGo: () => void }> {
+  ): Promise<TaskResult | { readonly release: () => void }> {
     const { executors, unwanted, bounds } = this.#services
-    if (container === undefined) return { letGo: () => undefined }
+    if (container === undefined) return { release: () => undefined }
     const { image } = container
     const refusal = unwanted(image.reference)
     if (refusal !== undefined)
       return { ...failureOutsideSandbox(new Error(refusal.text), true), code: 'IMAGE_REFUSED' } as TaskResult
     const imagePart: TaskIo['imagePart'] = async (part, until) => await this.#openImagePart(coordinator, part, until)
-    // a transfer ends with the last task that waits for it: by leases that overlap, one could fill the disk for good
+    // a transfer lasts while any task awaits it, so overlapping leases could keep the disk full indefinitely
     const takesTurn = charged !== coordinator && bounds().isNearlyFull === true
     const endTurn = takesTurn ? await this.#turns.acquire({ scope: charged, signal }) : undefined
     try {
@@ -237,17 +237,17 @@ export class TaskRunner {
         .get(platform)
         ?.fetchImage?.(image, charged, { imagePart, signal }, coordinator, isTrusted)
       if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
-      return { letGo: fetched ?? (() => undefined) }
+      return { release: fetched ?? (() => undefined) }
     } finally {
       endTurn?.()
     }
   }
 
-  /** Runs a task only while the machine's owner allows it. Gives the chunk back when it is suspended for too long. */
+  /** Runs a task under admission control. Returns the lease if it is suspended for too long. */
   async #runAdmitted(ready: ReadyTask, signal: AbortSignal, times: { held?: Held }): Promise<TaskResult> {
     const { admission } = this.#services
     const { limits, platform } = ready.spec
-    // what a specification says for another platform is in no share of its coordinator
+    // ignore spec sections for other platforms, whose resources are not charged to the coordinator
     const { container, host } = surroundingsOf(ready, false)
     const { cores, gpus } = container ?? host ?? {}
     const hasGpus = gpuCountOf(gpus) > 0
@@ -334,7 +334,7 @@ export class TaskRunner {
         ...(outcome.code === 'TIMEOUT' && limits.wallMs < spec.limits.wallMs
           ? { message: `${outcome.message}, which is all that was paid for: raise --budget or --max-price` }
           : {}),
-        // on a machine with more room it may work
+        // it may succeed on a machine with more disk space
         ...(outcome.code === 'OUTPUT_EXCEEDED' && limits.outputBytes < spec.limits.outputBytes
           ? { givenBack: reason('DISK_TOO_SMALL', `its disk has room for ${limits.outputBytes} bytes of results`) }
           : {})
@@ -357,8 +357,8 @@ export class TaskRunner {
   }
 
   /**
-   * Fetches a part of an image from the coordinator. It is let go once the container engine has read it, not deleted: a
-   * coordinator could name the result of another as a part.
+   * Fetches an image part from the coordinator. Once read it is released rather than deleted, because a coordinator
+   * could name another's result as a part.
    */
   async #openImagePart(coordinator: string, part: ImagePart, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     const { blobs, locks, onUnused } = this.#services
@@ -382,7 +382,7 @@ export class TaskRunner {
     })()
   }
 
-  /** Makes a result survive a power loss, because the worker is about to commit to it. */
+  /** Syncs a result to disk before the worker commits to it. */
   async #makeDurable(key: string, task: LeasedTask, result: TaskResult, signal: AbortSignal): Promise<TaskResult> {
     if (!result.ok || result.files.length === 0) return result
     const fileList = isLongList(result.files)
@@ -393,10 +393,10 @@ export class TaskRunner {
   }
 }
 
-/** Content that takes longer is worth telling of: to do so for each short task would slow them. Milliseconds. */
+/** Shorter content waits are not reported, which would slow down short tasks. */
 const MOMENT_MS = 10
 
-/** What a task waits for before it can run. */
+/** Reports when a task's content is delayed, late, and finally available. */
 class Awaited {
   readonly #tell: (wait: ContentWait | undefined) => void
   readonly #timers = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
@@ -420,14 +420,14 @@ class Awaited {
   }
 }
 
-/** Sandboxes count the time in which a task ran. Estimates need the time it took, rests included. */
+/** Adds duty cycle pauses to the run time that the sandbox measured, since estimates need elapsed time. */
 function withRests(usage: Usage, runShare: number): Usage {
   return { ...usage, wallMs: usage.wallMs / runShare }
 }
 
-/** A list of files that takes more than this in a message travels as a blob. */
+/** Larger file lists are sent as a blob. */
 const MESSAGE_FILE_BYTES = 64 * 1024
-/** What a file takes in a message beside its path. */
+/** Message bytes per file, excluding the path. */
 const FILE_ENTRY_BYTES = 64
 
 function isLongList(files: readonly FileRef[]): boolean {
@@ -435,7 +435,8 @@ function isLongList(files: readonly FileRef[]): boolean {
 }
 
 /**
- * Containers that ask for it use the network as the owner's programs do, where their coordinator is the owner's.
+ * The task's container or host settings. Egress containers from the owner's coordinator get the same network access as
+ * the owner's programs.
  * @throws NS_E_PROTOCOL for a container task without an image
  */
 function surroundingsOf(

@@ -29,8 +29,8 @@ import { noteContentWait, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
 
 /**
- * Handles one event. This is the whole of a worker's logic: deterministic, without access to files, network or clock.
- * Everything it decides goes into the turn.
+ * Entry point of the worker's core. Deterministic, with no file, network or clock access: all decisions are recorded
+ * in the turn.
  */
 export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
   const { state } = turn
@@ -68,7 +68,7 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
   }
 }
 
-/** Ends a turn once its events are handled: deletes content, starts tasks, and sends what has waited long enough. */
+/** Finishes a turn: deletes unreferenced content, starts tasks and flushes delayed messages. */
 export function finishWorkerTurn(turn: WorkerTurn): void {
   forgetUnneededContent(turn)
   startQueued(turn)
@@ -77,7 +77,7 @@ export function finishWorkerTurn(turn: WorkerTurn): void {
   turn.sendDelayed(delayed.peers().filter(peer => addressed.has(peer) || mustHear(turn, peer)))
 }
 
-/** Results go together, as long as the coordinator need not hear of them to keep this worker busy. */
+/** Results are batched unless the coordinator needs them now to keep this worker busy. */
 function mustHear({ state, tally }: WorkerTurn, peer: string): boolean {
   const live = tally.live(peer)
   // with more leases than can run, a task that ends leaves no slot idle
@@ -99,8 +99,8 @@ function onTick(turn: WorkerTurn): void {
 }
 
 /**
- * After a start, or once the machine has slept for so long, coordinators have as much time to come back and pay: what
- * is overdue then is no fault of theirs.
+ * Grace period for coordinators to reconnect and pay, after startup or a sleep at least this long. What became overdue
+ * meanwhile is not their fault.
  */
 export const AWAY_MS = 3600 * 1000
 
@@ -111,7 +111,7 @@ function isLongHere({ state, now }: WorkerTurn): boolean {
   return now - (state.hereSince ?? now) >= AWAY_MS
 }
 
-/** A finished result that the coordinator neither pays nor decides is kept this long. */
+/** Retention of results that are neither paid nor decided. */
 export const KEEP_RESULT_MS = 24 * 3600 * 1000
 
 function forgetOldResults(turn: WorkerTurn): void {
@@ -123,7 +123,7 @@ function forgetOldResults(turn: WorkerTurn): void {
   }
 }
 
-/** Receipts and greetings are taken from every coordinator, work only from those that this worker admitted. */
+/** Receipts and handshakes are accepted from any coordinator, work only from admitted ones. */
 function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
   const view = turn.state.coordinators.get(peer)
   if (view === undefined) return
@@ -135,13 +135,13 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
   else declineWork(turn, view, message)
 }
 
-/** The input that came inside a lease is here already, and stays only if that was taken. */
+/** Releases a declined lease's inline input, which has already been stored. */
 function forgetUntakenInput(turn: WorkerTurn, peer: string, { lease }: Message): void {
   if (lease?.input === undefined || lease.input.inline.length === 0) return
   const sha256 = hex(lease.input.sha256)
   if (turn.state.attempts.need(sha256, lease.input.size)) return
   turn.forget([sha256])
-  // to store and delete it takes as long as a lease that never runs
+  // storing and deleting it costs as much as a lease that never runs
   unrunLeft(turn, peer)?.take(1, turn.now)
 }
 
@@ -173,8 +173,8 @@ function declineWork(turn: WorkerTurn, view: CoordinatorView, { lease, announce 
 }
 
 /**
- * True while a tick brings nothing but what the clock alone brings, such as heartbeats and hours that begin. The node
- * then ticks less often, so that the owner does not notice an idle worker.
+ * Whether ticks have only timer work to do, such as heartbeats and schedule changes. The node then ticks less often to
+ * minimize idle CPU use.
  */
 export function isQuiet({ attempts, coordinators, priceQueue, delayed, draining }: WorkerState): boolean {
   if (draining !== undefined || priceQueue.asked.size > 0 || delayed.peers().length > 0) return false

@@ -25,16 +25,16 @@ import { type Admission, opened } from '../../worker/owner/admission.ts'
 import type { WorkerState } from '../../worker/state.ts'
 import type { Downloads, FileCache, FileLease } from './file-cache.ts'
 
-/** Of each stream of an attempt. The rest comes with the result. */
+/** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
-/** Lets the worker's offer reach the coordinator before a command that the owner's rules ended goes back. */
+/** Lets the updated offer reach the coordinator before an evicted command is returned. */
 const EVICTION_PAUSE_MS = 500
 
-/** What the jobs on one worker share. */
+/** Resources shared by all jobs on a worker. */
 export interface CommandHost {
   readonly dataDir: string
   readonly isolation: Isolation | undefined
-  /** `snapshot`: act as another machine; `copy`: do without overlays */
+  /** `snapshot`: behave like a remote machine; `copy`: disable overlays */
   readonly forcedView: readonly string[]
   readonly state: WorkerState
   readonly admission: Admission
@@ -60,7 +60,7 @@ interface Task {
   startedAt?: number
 }
 
-/** A slot of the job, with the command that it is busy with. */
+/** A job's slot and its current command. */
 interface Lane {
   readonly number: number
   readonly slot: Slot
@@ -203,10 +203,10 @@ export class CommandQueue {
     const hasGpus = (spec.gpus ?? 0) > 0
     for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
       const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
-      // with more commands at a time than the machine has slots, each takes a fraction of one
+      // when parallelism exceeds the machine's slots, each command takes a fraction of one
       const slots = Math.min(spec.cores ?? 1, spec.parallel === undefined ? tasks : tasks / this.#lanes.size)
       const memoryMiB = Math.min(totalMiB, wantedMiB ?? Math.floor((totalMiB * slots) / tasks))
-      // in place, a command cannot be run again with more
+      // an in-place command cannot be retried with more memory
       const reservedMiB = isLimit ? Math.max(LEAST_MEMORY_MIB, memoryMiB) : spec.inPlace === true ? Infinity : memoryMiB
       const memory = { reservedMiB, isLimit, usedMiB: 0 }
       const {

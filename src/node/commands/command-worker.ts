@@ -73,7 +73,7 @@ export class CommandWorker implements CommandServer {
       .finally(() => this.#end(session))
   }
 
-  /** Tells coordinators when the owner's rules allow more or less than before. */
+  /** Sends each coordinator a new offer if the allowance has changed. */
   updateOffers(): void {
     const { state } = this.#host
     const { tasks, memoryMiB, suspended, gpus } = state.owner.allowance

@@ -6,7 +6,7 @@ import type { BlobPart } from '../../protocol/commands.ts'
 
 /** Files that no job uses are kept up to this size, for the next run in the same project. */
 const MAX_UNUSED_BYTES = 1024 ** 3
-/** What a file counts besides its content, which bounds their number. */
+/** Added to each file's size, to bound the number of files. */
 const FILE_OVERHEAD_BYTES = 32 * 1024
 
 interface CachedFile {
@@ -14,7 +14,7 @@ interface CachedFile {
   readonly path: string
   size: number
   users: number
-  /** with the reason if it could not be fetched */
+  /** resolves with an error message if the fetch failed */
   readonly arrival: PromiseWithResolvers<string | undefined>
 }
 
@@ -40,7 +40,7 @@ export class FileCache {
     return this.#complete.get(key)
   }
 
-  /** An empty file that its download uses. */
+  /** Creates an empty entry, referenced by its download. */
   create(key: string): CachedFile {
     if (this.#created === 0) mkdirSync(this.#dir, { recursive: true })
     return {

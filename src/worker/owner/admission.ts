@@ -4,64 +4,64 @@ import type { RunGate } from '../../model/task.ts'
 import { CoreTime } from './core-time.ts'
 import { BothGates, PartTime } from './part-time.ts'
 
-/** How many tasks may run, and how much memory they may take together. */
+/** Limits on concurrent tasks and their combined resources. */
 export interface Admitted {
   readonly tasks: number
-  /** default: any number */
+  /** default: unlimited */
   readonly cores?: number
   readonly memoryMiB: number
   /** default: true */
   readonly gpus?: boolean
   /** no task runs */
   readonly suspended: boolean
-  /** suspended tasks end at once, to free their memory */
+  /** kill suspended tasks immediately to free their memory */
   readonly release: boolean
   readonly reason?: Reason
-  /** share of the time in which tasks run, where less than a core is lent; default 1 */
+  /** duty cycle when less than one core is offered; default 1 */
   readonly runShare?: number
 }
 
-/**
- * A task that was suspended for this long in total ends, so that its coordinator can lease the chunk to another worker.
- */
+/** A task suspended for this long in total is evicted, so that its chunk can be reassigned. */
 const MOST_SUSPENDED_MS = 60_000
-/** In pauses for these only the processor is wanted: an image of gigabytes would have to come again from its start. */
+/** These pauses only free the CPU, so downloads continue: a multi-gigabyte image would have to start over. */
 const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
-/** Content on its way goes on at these, or a large image would never get here. See `giveUpContent` for strangers. */
+/**
+ * Downloads continue past these quotas, or a large image could never arrive. For untrusted peers see `giveUpContent`.
+ */
 const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
-/** After this time without all of its content a task counts as late, and keeps no other waiting, milliseconds. */
+/** A task still missing content after this long is late and no longer blocks others. */
 export const LATE_MS = 2000
-/** The parts of all tasks need not add up to the last bit, cores. */
+/** Floating-point tolerance for sums of cores and slots. */
 const ROUNDING = 1e-6
 
-/** Platforms whose tasks no control group holds to their cores. */
+/** Platforms without a cgroup CPU limit. */
 const RUNNERS: readonly string[] = ['python-wasm', 'wasm']
 
-/** What a task takes of the machine. */
+/** A task's resource requirements. */
 interface Needs {
   readonly platform: string
   readonly memoryMiB: number
-  /** default: its part of those that are lent */
+  /** default: its share of the offered cores */
   readonly cores?: number | undefined
   readonly hasGpus?: boolean
-  /** its memory is that of a warm process */
+  /** its memory belongs to a warm process */
   readonly isWarm?: boolean
-  /** Set for the owner's commands: the slots that one takes, possibly a fraction. It outlasts any pause. */
+  /** Only for the owner's commands, which have no suspension timeout: the slots taken, possibly a fraction. */
   readonly slots?: number
 }
 
 interface Entry extends RunGate {
-  /** undefined while its content is on its way */
+  /** undefined while its content is downloading */
   readonly needs: Needs | undefined
   readonly cameAtMs: number
   isOpen: boolean
-  /** it has run at some time */
+  /** its gate has been open at some point */
   begun: boolean
-  /** and not only waited for a sandbox: it keeps its memory while it is suspended */
+  /** it got a sandbox, so it holds memory while suspended */
   hadSlot: boolean
-  /** its sandbox has told of its processor time, so that is more than a guess */
+  /** its sandbox has reported CPU time, which confirms `hadSlot` */
   hasRun: boolean
-  /** its gate is shut for an older task, and not by the owner */
+  /** preempted by an older task rather than by the owner */
   isDisplaced: boolean
   /** total time of its earlier suspensions */
   suspendedMs: number
@@ -69,40 +69,40 @@ interface Entry extends RunGate {
   slotMs: number
   readonly listeners: Set<() => void>
   readonly givesUp: AbortController
-  /** to be called when it leaves */
+  /** call on removal */
   readonly close: () => void
   why: Reason | undefined
   timer: NodeJS.Timeout | undefined
 }
 
-/** How long a task kept a slot from others, whatever its sandbox says, and how long it waited for that. */
+/** How long a task occupied a slot and waited for it, measured independently of the sandbox. */
 export interface Held {
   readonly slotMs: number
   readonly waitedMs: number
-  /** its part of the time in which slots stood empty while its content was on its way; default 0 */
+  /** its share of the slot time left idle while its content downloaded; default 0 */
   readonly idleMs?: number
 }
 
-/** What a task gets when it enters: a gate that suspends it, and a signal that ends it. */
+/** An admitted task's handle: a gate that suspends it and a signal that evicts it. */
 export interface Pass {
   readonly gate: RunGate
-  /** most cores that it may use at the moment */
+  /** current core limit */
   readonly cores: () => number
   /** see `TaskIo` */
   readonly onCpu: (ms: number) => void
   readonly givesUp: AbortSignal
-  /** why it has to end; undefined while it may go on */
+  /** the eviction reason, if any */
   readonly why: () => Reason | undefined
-  /** has it end for this reason, unless it has had a slot */
+  /** evicts the task unless it has had a slot */
   readonly withdraw: (why: Reason) => void
-  /** to be asked right after it has left */
+  /** read immediately after `leave` */
   readonly held: () => Held
   leave: () => void
 }
 
 /**
- * Decides which tasks run while the machine's owner allows fewer than there are slots. The oldest go on. The youngest
- * are suspended, and end when that takes too long.
+ * Decides which tasks run when the owner allows fewer than there are slots. The oldest continue; the newest are
+ * suspended, then evicted after a timeout.
  */
 export class Admission {
   readonly #slots: number
@@ -113,14 +113,14 @@ export class Admission {
   readonly #containerTime = new CoreTime(() => this.#lentCores)
   #admitted: Admitted
   #inSlots: readonly Entry[] = []
-  /** those that empty slots wait for, and the part of a slot that each counts as */
+  /** downloading tasks that idle slots are waiting for, and the slot fraction charged to each */
   #awaited: readonly Entry[] = []
   #idlePart = 0
   #countedAtMs = 0
 
   /**
-   * @param slots tasks that the sandboxes of each platform run at a time; while all of them are admitted, and none of
-   *   another platform, the sandboxes choose the next
+   * @param slots concurrency of each platform's sandboxes, which do their own scheduling while all slots are allowed
+   * and only one platform is in use
    */
   constructor(slots: number, admitted: Admitted, mostSuspendedMs = MOST_SUSPENDED_MS) {
     this.#slots = slots
@@ -129,7 +129,7 @@ export class Admission {
     this.#partTime.share = admitted.runShare ?? 1
   }
 
-  /** Share of the time in which tasks run at the moment. */
+  /** Current duty cycle. */
   get runShare(): number {
     return this.#partTime.share
   }
@@ -138,13 +138,13 @@ export class Admission {
     return this.#slots
   }
 
-  /** Lent memory that other tasks leave for warm processes, busy or idle. */
+  /** Offered memory that other tasks leave for warm processes, busy or idle. */
   get warmMemoryMiB(): number {
     const others = [...this.#entries].filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
     return this.#admitted.suspended ? 0 : this.#admitted.memoryMiB - memoryOf(others)
   }
 
-  /** @param signal ends the task too, for no reason of the owner's */
+  /** @param signal also aborts the task, without an eviction reason */
   enter(needs: Needs, signal?: AbortSignal): Pass {
     const entry = this.#add(needs, signal)
     this.#decide()
@@ -152,7 +152,7 @@ export class Admission {
     const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
     const meter = time.meter()
     return {
-      // programs of the machine are the owner's own, and tell no time
+      // host programs are the owner's and report no CPU time
       gate: needs.platform === 'host' ? gate : new BothGates(gate, time),
       cores: () => this.#coresOf(needs),
       onCpu: ms => {
@@ -171,8 +171,8 @@ export class Admission {
   }
 
   /**
-   * For a task whose content is on its way: it takes nothing of the machine, and is given up while nothing may run for
-   * long. Else a coordinator could go on sending as long as its owner wants the line.
+   * Registers a task that is still downloading. It uses no resources but is evicted by a long pause, or a coordinator
+   * could keep using bandwidth that the owner wants back.
    */
   prepare(
     signal?: AbortSignal
@@ -195,7 +195,7 @@ export class Admission {
   #add(needs: Needs | undefined, signal: AbortSignal | undefined): Entry {
     const listeners = new Set<() => void>()
     const givesUp = new AbortController()
-    // not by `AbortSignal.any`, which takes thirty times as long
+    // `AbortSignal.any` is thirty times slower
     const follow = (): void => givesUp.abort(signal?.reason)
     if (signal?.aborted === true) follow()
     signal?.addEventListener('abort', follow)
@@ -239,8 +239,8 @@ export class Admission {
   }
 
   /**
-   * Sandboxes take tasks in the order they came, so the oldest that may run get the slots that are free. A sandbox
-   * tells only the time of the app: not that of its start and end, and none at all with some failures.
+   * Accounts slot time, assuming that sandboxes start runnable tasks in FIFO order. Their own reports omit startup and
+   * teardown, and are missing after some failures.
    */
   #countSlotTime(): void {
     const now = performance.now()
@@ -256,12 +256,15 @@ export class Admission {
       .filter(({ needs, isOpen }) => needs !== undefined && isOpen)
       .sort((a, b) => Number(b.hadSlot) - Number(a.hadSlot))
     for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
-    // the others may be waiting for its GPU
+    // the other GPU tasks may be waiting for this one's device
     const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
     this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
   }
 
-  /** Older tasks can wait in a runner behind a long one. They must not pass for those that run, nor end them. */
+  /**
+   * Corrects the FIFO assumption: older tasks may be queued in a runner behind a long one, and must not count as
+   * running or preempt those that are.
+   */
   #noteRun(entry: Entry): void {
     entry.hasRun = true
     if (entry.hadSlot || !entry.isOpen) return
@@ -282,14 +285,14 @@ export class Admission {
       const fits = running?.has(entry) ?? isLent
       if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
       this.#setOpen(entry, fits)
-      // else it would wait until the owner lends more, and keep its place from others
+      // it would otherwise hold its queue position until the owner raises the limits
       if (!isLent && !entry.begun) this.#giveUp(entry)
     }
   }
 
   /**
-   * None loses its slot to one that has yet to begin: suspended, it would keep its memory, and a coordinator could have
-   * all that is lent filled once in each slot. Those that begin must fit by age too, so that a large one does.
+   * Unstarted tasks never preempt slot holders: suspended tasks keep their memory, so a coordinator could fill the
+   * memory limit once per slot. New tasks must also fit in age order, so that large ones do not starve.
    */
   #chosen(all: readonly Entry[]): ReadonlySet<Entry> {
     const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
@@ -299,8 +302,8 @@ export class Admission {
   }
 
   /**
-   * Those that have room, when they take it in this order.
-   * @param keptMiB memory that suspended tasks still have: none begins in it
+   * The entries that fit when allocated in this order.
+   * @param keptMiB memory held by suspended tasks, unavailable to new ones
    */
   #fitting(entries: readonly Entry[], keptMiB = 0): Entry[] {
     const { tasks, memoryMiB } = this.#admitted
@@ -326,7 +329,7 @@ export class Admission {
     return needs.memoryMiB <= memoryMiB && (gpus || needs.hasGpus !== true)
   }
 
-  /** False while the sandboxes of one platform can run as many tasks as they have slots. */
+  /** False if only one platform is in use and all its slots fit the limits. */
   #isLimited(): boolean {
     const all = [...this.#entries].flatMap(({ needs }) => needs ?? [])
     const { tasks, memoryMiB } = this.#admitted
@@ -344,12 +347,12 @@ export class Admission {
     return !suspended || (!release && CONTENT_COMES.includes(reason?.code))
   }
 
-  /** Where less than one is lent, tasks have it for a part of the time. */
+  /** At least one: fractions of a core are enforced by the duty cycle. */
   get #lentCores(): number {
     return Math.max(1, this.#admitted.cores ?? Infinity)
   }
 
-  /** Those that tasks of other platforms leave. */
+  /** Cores left to runners by tasks of other platforms. */
   get #runnerCores(): number {
     let cores = this.#lentCores
     if (cores === Infinity) return cores
@@ -368,7 +371,7 @@ export class Admission {
 
   #setOpen(entry: Entry, isOpen: boolean): void {
     entry.begun ||= isOpen
-    // a task that has yet to begin while others run is only waiting for its turn
+    // an unstarted task waiting behind others is queued, not suspended
     this.#setSuspended(entry, !isOpen && (entry.begun || this.#admitted.suspended))
     if (!isOpen && this.#admitted.release) this.#giveUp(entry)
     if (entry.isOpen === isOpen) return
@@ -384,7 +387,7 @@ export class Admission {
       if (entry.needs?.slots === undefined)
         entry.timer = setTimeout(() => this.#giveUp(entry), this.#mostSuspendedMs - entry.suspendedMs)
     } else {
-      // content goes on coming in a pause
+      // pauses during a download do not accumulate
       if (entry.needs !== undefined) entry.suspendedMs += now - (entry.suspendedSinceMs ?? now)
       entry.suspendedSinceMs = undefined
       clearTimeout(entry.timer)
@@ -398,7 +401,7 @@ export class Admission {
   }
 
   #giveUp(entry: Entry): void {
-    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'an older task has needed its place for too long')
+    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'preempted by an older task for too long')
     entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }

@@ -4,18 +4,18 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { LEAST_MEMORY_MIB } from '../../model/task.ts'
 import { scheduleAt } from './settings.ts'
 
-/** What may run at the moment, and why nothing more. */
+/** What the owner's rules currently allow, and why it is limited. */
 export interface Allowance {
-  /** tasks at a time */
+  /** concurrent tasks */
   readonly tasks: number
   readonly cores: number
   readonly memoryMiB: number
   readonly gpus: boolean
-  /** new tasks may begin; running ones may go on unless `suspended` */
+  /** new tasks may start; running ones continue regardless, unless `suspended` */
   readonly takesWork: boolean
   /** running tasks are suspended as well */
   readonly suspended: boolean
-  /** suspended tasks end at once, to free their memory */
+  /** kill suspended tasks immediately to free their memory */
   readonly release: boolean
   /** why it takes no work, or less of it */
   readonly reason?: Reason
@@ -26,22 +26,22 @@ export interface Allowance {
   readonly scheduleChangesAt?: number
 }
 
-/** What the machine has, and how many tasks it runs at a time when nothing limits it. */
+/** The machine's resources and concurrency before the owner's limits. */
 interface Capacity {
   readonly cores: number
   readonly memoryMiB: number
   readonly tasks: number
 }
 
-/** Without an owner's rules the whole machine is lent at all times. */
+/** Without owner rules, the whole machine is always available. */
 export function unlimited(capacity: Capacity): Allowance {
   return { ...capacity, gpus: true, takesWork: true, suspended: false, release: false, inUse: false }
 }
 
 /**
- * Works out what the owner's rules allow under these conditions. The reason is the first rule that stops everything; a
- * command by hand comes before all rules.
- * @param before the last allowance, so that load near a threshold does not switch it on and off all the time
+ * Evaluates the owner's rules. The first rule that stops work supplies the reason, and a manual pause takes
+ * precedence.
+ * @param before the previous allowance, for hysteresis around the load threshold
  */
 export function allowanceOf(
   rules: OwnerRules,
@@ -95,7 +95,7 @@ export function allowanceOf(
     return stop(
       reason(
         'OTHER_LOAD',
-        `other programs take ${Math.round(seen.otherLoad)} % of the processor, above ${rules.pauseAbove} % ` +
+        `other programs take ${Math.round(seen.otherLoad)} % of the CPU, above ${rules.pauseAbove} % ` +
           `nothing runs${threshold === rules.pauseAbove ? '' : `, and again below ${Math.round(threshold)} %`}`
       )
     )
@@ -142,7 +142,7 @@ function lessThanOne(cores: number, capacity: Capacity): string {
   )
 }
 
-/** The most tasks that run at a time, however little memory they ask for. */
+/** Upper bound on concurrent tasks, even at the minimum memory per task. */
 export function lentSlots({ tasks, memoryMiB }: Allowance): number {
   return Math.min(tasks, Math.ceil(memoryMiB / LEAST_MEMORY_MIB))
 }
@@ -154,13 +154,13 @@ function isInUse(rules: OwnerRules, seen: Conditions): boolean {
 function usedBecause(rules: OwnerRules, seen: Conditions): string {
   if (seen.inputIdleMs === undefined)
     return (
-      ` (other programs take ${Math.round(seen.otherLoad)} % of the processor, ` +
+      ` (other programs take ${Math.round(seen.otherLoad)} % of the CPU, ` +
       `above ${rules.inUseAbove} % it counts as used)`
     )
   return ` (last touched ${Math.round(seen.inputIdleMs / 1000)} s ago, idle after ${rules.idleAfter} s)`
 }
 
-/** After a pause for the load of other programs, work goes on below this share of the threshold. */
+/** Hysteresis: after a pause for load, work resumes below this fraction of the threshold. */
 const CALM_SHARE = 0.8
 
 function pauseThreshold(rules: OwnerRules, before: Allowance | undefined): number {
@@ -170,14 +170,14 @@ function pauseThreshold(rules: OwnerRules, before: Allowance | undefined): numbe
 
 const GIB = 1024 ** 3
 /**
- * Share of the quota for traffic at which nothing goes on. Tasks that run need some to hand over their results, but
- * apps with a network, and coordinators that fetch results again and again, would have no end.
+ * Hard traffic limit, as a multiple of the quota. Running tasks need headroom to deliver results, but networked apps
+ * and repeated fetches must be bounded.
  */
 const MOST_TRAFFIC = 1.1
 
 /**
- * Whether so much went beyond the quota for traffic that no stranger gets content any more. The allowance does not
- * tell: it names only the first rule that stops everything.
+ * Whether the hard traffic limit is reached, so that untrusted peers are served no content. The allowance cannot tell,
+ * as it reports only the first blocking rule.
  */
 export function hasNoTrafficLeft({ owner }: { readonly owner: Pick<OwnerState, 'rules' | 'seen'> }): boolean {
   return owner.seen.trafficBytes >= (owner.rules?.traffic?.gib ?? Infinity) * GIB * MOST_TRAFFIC
@@ -188,7 +188,7 @@ function gib(bytes: number): string {
   return value >= 0.1 || value === 0 ? value.toFixed(1) : value.toPrecision(1)
 }
 
-/** How the machine is used, as last seen. */
+/** Latest observed machine usage. */
 export interface Conditions {
   /** time since the last input by keyboard, mouse or terminal, milliseconds; absent when no user is logged in */
   readonly inputIdleMs?: number
@@ -204,20 +204,20 @@ export interface Conditions {
   readonly diskBytes: number
 }
 
-/** The assumption before the first look at the machine: it is unused. */
+/** Before the first poll the machine is assumed idle. */
 export const NOTHING_SEEN: Conditions = { otherLoad: 0, onBattery: false, trafficBytes: 0, diskBytes: 0 }
 
-/** A command that the owner gave by hand. It outlives a restart. */
+/** The owner's manual override, persisted across restarts. */
 export type OwnerCommand =
   /** `until`: milliseconds since the epoch; `release`: end running tasks at once instead of suspending them */
   | { readonly kind: 'pause'; readonly until?: number; readonly release: boolean }
   /** finish running tasks and take no new ones */
   | { readonly kind: 'finish' }
 
-/** What the owner wants, and what follows from it at the moment. */
+/** The owner's rules and the resulting allowance. */
 export interface OwnerState {
   capacity: Capacity
-  /** absent: everything is lent at all times */
+  /** absent: no restrictions */
   rules?: OwnerRules
   seen: Conditions
   command?: OwnerCommand

@@ -1,22 +1,22 @@
 import type { RunGate } from '../../model/task.ts'
 
-/** Honest apps have their code compiled beside their work, too: they go on with a quarter more, and seconds ahead. */
+/** Honest apps also spend CPU on background compilation, so allow 25% extra and a short burst. */
 const TOLERANCE = 1.25
 const AHEAD_MS = 2000
 
 /**
- * A gate that closes while tasks have taken more of the processor than is lent to them. No control group holds runners,
- * and an app can keep four more threads of its runner busy with compiling. That of a container lets long system calls
- * run to their end, on all cores. It is one for all tasks: else each short one would begin with nothing to make up for.
+ * A gate that closes while tasks are over their CPU budget. Runners have no cgroup, and an app can keep four compiler
+ * threads busy; a container's cgroup lets long system calls finish on all cores. Shared by all tasks, so that short
+ * ones cannot each start without debt.
  */
 export class CoreTime implements RunGate {
   readonly #cores: () => number
   readonly #listeners = new Set<() => void>()
-  /** by when the cores have given all that was taken */
+  /** when the CPU debt will be paid off */
   #evenAtMs = 0
   #rest: NodeJS.Timeout | undefined
 
-  /** @param cores tells those that are lent to all its tasks at the moment */
+  /** @param cores returns the current core budget of all its tasks */
   constructor(cores: () => number) {
     this.#cores = cores
   }
@@ -30,12 +30,12 @@ export class CoreTime implements RunGate {
     return () => this.#listeners.delete(listener)
   }
 
-  /** Returns what one task tells of the processor time that it has taken since it last did. */
+  /** Returns the callback through which one task reports CPU time used since its last report. */
   meter(): (cpuMs: number) => void {
     let toldAtMs: number | undefined
     return cpuMs => {
       const nowMs = performance.now()
-      // a busy node is told late, and of much at once
+      // count from the previous report: on a busy node, reports arrive late and in bulk
       this.#evenAtMs = Math.max(this.#evenAtMs, toldAtMs ?? nowMs) + cpuMs / (this.#cores() * TOLERANCE)
       toldAtMs = nowMs
       if (this.isOpen) this.#decide()

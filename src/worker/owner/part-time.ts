@@ -1,13 +1,11 @@
 import type { RunGate } from '../../model/task.ts'
 
-/**
- * Tasks run and rest once in this time, milliseconds: long enough for containers, whose engine takes a while to pause.
- */
+/** One run/pause cycle. Long enough for container engines, which are slow to pause. */
 const PERIOD_MS = 1000
-/** Timers may fire this much too early, milliseconds. */
+/** Timers can fire this much early. */
 const TIMER_MS = 2
 
-/** A gate that is open for a share of the time, so that a task takes no more than a part of a core. */
+/** A gate that is open for a fraction of each period, limiting a task to less than one core. */
 export class PartTime implements RunGate {
   readonly #listeners = new Set<() => void>()
   #share = 1
@@ -50,7 +48,7 @@ export class PartTime implements RunGate {
   }
 }
 
-/** Open while both are. */
+/** Open while both gates are open. */
 export class BothGates implements RunGate {
   readonly #one: RunGate
   readonly #other: RunGate

@@ -3,8 +3,8 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import type { WorkerState } from '../state.ts'
 
 /**
- * The share of the time in which tasks run, so that all together take no more than the part of a core that is lent. The
- * machine itself may have less than one, where it is a container.
+ * The duty cycle that keeps all tasks within a fractional core allowance. In a container, the machine itself may have
+ * less than one core.
  */
 export function runShareOf({ owner: { allowance }, machine }: Pick<WorkerState, 'owner' | 'machine'>): number {
   const { cores, tasks } = allowance
@@ -26,7 +26,7 @@ export function drainingReason(draining: NonNullable<WorkerState['draining']>): 
   )
 }
 
-/** Why the owner does not want to work for this coordinator; undefined when it is welcome. */
+/** Why the owner's allow and deny lists exclude this coordinator, if they do. */
 export function coordinatorDenied({ owner }: WorkerState, peer: string): Reason | undefined {
   return denied(owner.rules?.coordinators, peer, 'coordinator')
 }
@@ -46,7 +46,7 @@ export function imageDenied({ owner, config }: WorkerState, image: string): Reas
 function denied(lists: OwnerRules['apps'] | undefined, name: string, what: string): Reason | undefined {
   if (lists === undefined) return undefined
   if (lists.deny.some(pattern => patternMatches(pattern, name)))
-    return reason('OWNER_DENIES', `the owner of this machine does not want the ${what} ${name}`)
+    return reason('OWNER_DENIES', `the owner of this machine has denied the ${what} ${name}`)
   if (lists.allow.length === 0 || lists.allow.some(pattern => patternMatches(pattern, name))) return undefined
-  return reason('OWNER_DENIES', `the ${what} ${name} is not among those the owner of this machine wants`)
+  return reason('OWNER_DENIES', `the ${what} ${name} is not on this machine's allowlist`)
 }

@@ -13,14 +13,13 @@ import {
 } from '../../model/owner-rules.ts'
 import { describeErrors, wrongField } from '../../util/schema-errors.ts'
 
-/** The profile of a machine whose owner chose none. */
 const DEFAULT_PROFILE: OwnerProfile = 'desktop'
 
 const check = schemaCheck(OwnerSettingsSchema)
 
 /**
- * Completes the settings that an owner wrote to full rules.
- * @throws NS_E_CONFIG naming the setting that is malformed, or the two that contradict each other
+ * Validates the owner's settings and fills in profile defaults.
+ * @throws NS_E_CONFIG naming the malformed or conflicting settings
  */
 export function rulesOf(written: unknown): OwnerRules {
   const errors = check(written)
@@ -40,7 +39,7 @@ export function rulesOf(written: unknown): OwnerRules {
   return rules
 }
 
-/** Caps that the owner did not set follow those that were set: nothing that was only assumed contradicts the owner. */
+/** Adjusts default caps so that they never conflict with explicit ones. */
 function capsOf(
   base: OwnerRules,
   inUse: OwnerSettings['inUse'] = {},
@@ -54,7 +53,7 @@ function capsOf(
   return { inUse: { cpu: cpuInUse, memory: memoryInUse }, idle: { cpu: cpuIdle, memory: memoryIdle } }
 }
 
-/** Rejects settings that contradict each other. A guess at the intended one could lend more than the owner wants. */
+/** Rejects conflicting settings, since guessing could offer more than the owner intended. */
 function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
   for (const what of ['cpu', 'memory'] as const) {
     if (rules.inUse[what] > rules.idle[what])
@@ -67,7 +66,7 @@ function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
       )
   }
   if (written.whenInUse === 'pause' && written.inUse !== undefined)
-    contradict('whenInUse', 'pause', 'inUse', written.inUse, 'what does not run at all needs no caps')
+    contradict('whenInUse', 'pause', 'inUse', written.inUse, 'caps have no effect while paused')
   const { pauseAbove, inUseAbove } = written
   if (typeof pauseAbove === 'number' && inUseAbove !== undefined && pauseAbove < inUseAbove)
     contradict('pauseAbove', pauseAbove, 'inUseAbove', inUseAbove, 'it would pause before it counts as in use')
@@ -89,7 +88,7 @@ function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
     if (Object.values(hours).every(spans => (spans ?? []).length === 0))
       throw wrong(
         'the setting "schedule.hours" has no hours: this machine would never work',
-        'name hours, or set "schedule" to null'
+        'add hours, or set "schedule" to null'
       )
     for (const [day, spans] of Object.entries(hours)) {
       const empty = (spans ?? []).find(span => span.slice(0, 5) === span.slice(6))
@@ -102,7 +101,7 @@ function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
   }
 }
 
-/** Settings that are no plain value, as a command line has them. */
+/** Command-line examples for structured settings. */
 const EXAMPLES: readonly (readonly [RegExp, string])[] = [
   [/^schedule/, `schedule "weekdays 19-7; weekends 0-24"`],
   [/^traffic/, `traffic '{"gib": 50, "days": 30}'`],
@@ -113,7 +112,7 @@ const EXAMPLES: readonly (readonly [RegExp, string])[] = [
 function remedyFor(setting: string): string {
   const example = EXAMPLES.find(([pattern]) => pattern.test(setting))?.[1]
   return example === undefined
-    ? 'see "nightshift config list" for the settings there are'
+    ? 'see "nightshift config list" for the available settings'
     : `write it like: nightshift config set ${example}`
 }
 
@@ -135,10 +134,10 @@ interface ScheduleState {
   readonly changesAt?: number
 }
 
-/** Days to look at, from yesterday on: a whole week and its edges. */
+/** Day offsets to expand: a full week plus margins. */
 const DAYS = [-1, 0, 1, 2, 3, 4, 5, 6, 7, 8]
 
-/** Whether the schedule is open at `now`, and until when. Daylight saving time is that of its time zone. */
+/** Whether the schedule is open at `now`, and until when. Follows its time zone's daylight saving time. */
 export function scheduleAt(schedule: OwnerRules['schedule'], now: number): ScheduleState {
   if (schedule === null) return { open: true }
   const spans = spansAround(schedule, now)
@@ -154,7 +153,7 @@ interface Span {
   readonly to: number
 }
 
-/** Open hours in order of time. Those that touch are joined. */
+/** Open intervals, sorted and merged. */
 function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, now: number): Span[] {
   const today = DateTime.fromMillis(now, { zone: timeZone }).startOf('day')
   const spans = DAYS.flatMap(offset => {
@@ -174,7 +173,7 @@ function spansAround({ timeZone, hours }: NonNullable<OwnerRules['schedule']>, n
 
 function spanOf(day: DateTime, text: string): Span {
   const [from = '', to = ''] = text.split('-')
-  // as it is written: where clocks are put forward, its start may come after its end
+  // compare the text, not the instants: a DST gap can move the start past the end
   return { from: at(day, from), to: at(to > from ? day : day.plus({ days: 1 }), to) }
 }
 
