@@ -28,28 +28,28 @@ export function defineChaos(chaos: Command, run: Run): void {
   const some = wholeIn(0, 100)
   withJobOptions(chaos)
     .option('--chunks <n>', 'chunks of the built-in job, which runs when no app is named; default 60', wholeIn(1, 2000))
-    .option('--workers <n>', 'how many workers; default those named below and two honest ones', wholeIn(1, 100))
-    .option('--liars <n>', 'of them change every result', some)
-    .option('--on-off <n>', 'of them are honest for five results, then change every other', some)
-    .option('--secretive <n>', 'of them commit to results and never show them', some)
-    .option('--flaky <n>', 'of them fail a quarter of their tasks, or die of them', some)
-    .option('--slow <n>', 'of them take two seconds longer for every task', some)
-    .option('--partitioned <n>', 'of them are cut off now and then, one way or both', some)
-    .option('--killed <n>', 'of them are killed with -9 and started again now and then', some)
-    .option('--frozen <n>', 'of them stand still now and then', some)
-    .option('--kill-coordinator <n>', 'kill the coordinator so often and start it again', some)
-    .option('--latency <ms>', 'between each worker and the coordinator, each way', numberIn(0, 60_000))
-    .option('--jitter <ms>', 'and up to this much more', numberIn(0, 60_000))
+    .option('--workers <n>', 'number of workers; default: the faulty ones below plus two honest ones', wholeIn(1, 100))
+    .option('--liars <n>', 'malicious workers that falsify every result', some)
+    .option('--on-off <n>', 'workers that return five correct results, then falsify every second one', some)
+    .option('--secretive <n>', 'workers that commit to results but never reveal them', some)
+    .option('--flaky <n>', 'workers that fail or crash on a quarter of their tasks', some)
+    .option('--slow <n>', 'workers that add two seconds to every task', some)
+    .option('--partitioned <n>', 'workers with intermittent one-way or two-way network partitions', some)
+    .option('--killed <n>', 'workers that are repeatedly killed with SIGKILL and restarted', some)
+    .option('--frozen <n>', 'workers that are repeatedly suspended', some)
+    .option('--kill-coordinator <n>', 'kill and restart the coordinator N times', some)
+    .option('--latency <ms>', 'one-way latency between each worker and the coordinator', numberIn(0, 60_000))
+    .option('--jitter <ms>', 'maximum additional latency', numberIn(0, 60_000))
     .option('--bandwidth <kib>', 'KiB per second of each connection, each way; 0: no limit', numberIn(0, 1e9))
-    .option('--resets <n>', 'how often a minute each connection is reset', numberIn(0, 600))
-    .option('--seed <n>', 'plans the same faults again; default a new one', wholeIn(0, 2 ** 32 - 1))
-    .option('--duration <s>', 'the faults end after this long, or with the job', numberIn(1, 3600), 300)
+    .option('--resets <n>', 'resets per connection per minute', numberIn(0, 600))
+    .option('--seed <n>', 'seed of the fault schedule; default: random', wholeIn(0, 2 ** 32 - 1))
+    .option('--duration <s>', 'maximum duration of fault injection', numberIn(1, 3600), 300)
     .option('--keep <dir>', 'keep logs and data of every node in this folder')
     .addHelpText(
       'after',
       `
-Every worker has a behaviour of its own and a TCP proxy between it and the coordinator. Without any fault named there
-is one liar, one flaky, slow, partitioned, killed and frozen worker each, two honest ones, 20 to 40 ms of latency
+Each worker connects to the coordinator through a fault-injecting TCP proxy. Without fault options there
+is one malicious, flaky, slow, partitioned, killed and frozen worker each, two honest ones, 20 to 40 ms of latency
 and a reset a minute. Afterwards the job runs on the coordinator alone, and every result is compared.
 
 Exit code: 0 output right and ledger balances, 4 a wrong result was accepted, 3 the job failed, 1 anything else.
@@ -95,7 +95,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
     })
   const stop = new AbortController()
   const onSignal = (): void => {
-    // the nodes end with this process
+    // Nodes exit with their parent.
     if (stop.signal.aborted) process.exit(130)
     say('stopping: the cluster is taken down')
     stop.abort()
@@ -142,8 +142,8 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
 }
 
 /**
- * True when no app is named: then the built-in job runs.
- * @throws NS_E_USAGE for options that do not go with the job
+ * Whether to run the built-in job, i.e. no app is given.
+ * @throws NS_E_USAGE for options that do not apply to the job
  */
 function runsSample({ app, template, partitioner, assembler, input, param, chunks }: ChaosCommand): boolean {
   const isSample = app === undefined && template === undefined
@@ -158,7 +158,7 @@ function runsSample({ app, template, partitioner, assembler, input, param, chunk
   return isSample
 }
 
-/** Keeps standard input in a file, because the job runs several times. */
+/** Buffers stdin in a file, because the job runs several times. */
 async function rereadableInput({ input }: ChaosCommand, dir: string): Promise<{ readonly input?: string }> {
   if (input !== '-') return {}
   const file = join(dir, 'stdin')
@@ -177,11 +177,7 @@ function faultText({ atMs, node, kind, lastsMs, directions = [] }: InflictedFaul
   const time = kind === 'death' ? ' and is started again' : ` for ${(lastsMs / 1000).toFixed(1)} s`
   const [direction, ...others] = directions
   const stillHears =
-    direction === undefined || others.length > 0
-      ? ''
-      : direction === 'forth'
-        ? ', it still hears the coordinator'
-        : ', the coordinator still hears it'
+    direction === undefined || others.length > 0 ? '' : direction === 'forth' ? ', outbound only' : ', inbound only'
   return `${(atMs / 1000).toFixed(1)} s: ${node} ${FAULT_TEXT[kind]}${time}${stillHears}`
 }
 

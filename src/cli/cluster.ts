@@ -22,32 +22,30 @@ import { confirmed } from './prompt.ts'
 import { TERMINAL } from './terminal.ts'
 
 export function define(cluster: Command, run: Run): void {
-  addCommand(cluster, 'up', 'start it, or go on with the one that was stopped')
-    .option('--data <dir>', 'folder of the cluster')
+  addCommand(cluster, 'up', 'start the cluster, or resume a stopped one')
+    .option('--data <dir>', 'cluster directory')
     .option(
       '--workers <n>',
-      `how many workers, at most 100; default ${USUAL_WORKERS}, or as many as there were`,
+      `number of workers, at most 100; default ${USUAL_WORKERS}, or the previous count`,
       wholeIn(1, 100)
     )
-    .option('--liars <n>', 'how many of them change their results', anyWhole)
-    .option('--slow <n>', 'how many of them are slow', anyWhole)
+    .option('--liars <n>', 'number of malicious workers', anyWhole)
+    .option('--slow <n>', 'number of slow workers', anyWhole)
     .action(run(up))
-  addCommand(cluster, 'stop', 'end its processes; "cluster up" goes on with its jobs')
-    .option('--data <dir>', 'folder of the cluster')
+  addCommand(cluster, 'stop', 'stop the cluster; "cluster up" resumes its jobs')
+    .option('--data <dir>', 'cluster directory')
     .action(run(stop))
-  addCommand(cluster, 'down', 'end it and remove it, with its jobs, results and ledger')
-    .option('--data <dir>', 'folder of the cluster')
-    .option('--yes', 'do not ask')
+  addCommand(cluster, 'down', 'stop the cluster and delete its jobs, results and ledger')
+    .option('--data <dir>', 'cluster directory')
+    .option('--yes', 'skip the confirmation')
     .action(run(down))
   defineChaos(
-    addCommand(
-      cluster,
-      'chaos',
-      'run a job on a throw-away cluster under hostile conditions, and report what happened'
-    ),
+    addCommand(cluster, 'chaos', 'run a job on a temporary cluster with fault injection and print a report'),
     run
   )
-  addCommand(cluster, 'status', 'its processes').option('--data <dir>', 'folder of the cluster').action(run(status))
+  addCommand(cluster, 'status', "list the cluster's processes")
+    .option('--data <dir>', 'cluster directory')
+    .action(run(status))
 }
 
 function folderOf({ data }: CommandOptions): string {
@@ -83,10 +81,10 @@ export async function up(command: ClusterUpCommand): Promise<void> {
   printRows(command.output, 'workers', workers, columns, { coordinator, workers })
 }
 
-/** What was asked for, else what there was. */
+/** The requested size, defaulting to that of the previous cluster. */
 function sizeOf({ workers, liars, slow }: ClusterUpCommand, before: Cluster | undefined): ClusterSize {
   const count = (behaviour: BehaviourName): number =>
-    // with another number of workers, the behaviour of the old ones means nothing
+    // Previous behaviours carry over only if --workers is omitted.
     workers === undefined ? (before?.workers ?? []).filter(worker => worker.behaviour === behaviour).length : 0
   return {
     workers: workers ?? before?.workers.length ?? USUAL_WORKERS,
@@ -103,11 +101,11 @@ async function stop(command: CommandOptions): Promise<void> {
     { stopped: cluster !== undefined },
     cluster === undefined
       ? 'there is no cluster'
-      : 'the cluster is stopped; "nightshift cluster up" goes on with its jobs, "nightshift cluster down" removes it'
+      : 'the cluster is stopped; "nightshift cluster up" resumes its jobs, "nightshift cluster down" removes it'
   )
 }
 
-/** Asks at a terminal, because results may be lost. A script gets told. */
+/** Deletes results, so it asks for confirmation on a terminal. Scripts only get a notice. */
 async function down(command: CommandOptions & { readonly yes?: boolean }): Promise<number> {
   const cluster = await readCluster(folderOf(command))
   if (cluster !== undefined) {
@@ -124,7 +122,7 @@ async function down(command: CommandOptions & { readonly yes?: boolean }): Promi
   return EXIT.done
 }
 
-/** The exit code is 1 when a process of the cluster has ended. */
+/** Exits with 1 if any node is not running. */
 async function status(command: CommandOptions): Promise<number> {
   const cluster = await readCluster(folderOf(command))
   if (cluster === undefined)

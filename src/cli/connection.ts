@@ -1,22 +1,22 @@
 import type { ApiClient } from '../sdk/client/api-client.ts'
 import { say } from './output.ts'
 
-/** The query of an address, from the fields that are defined. */
+/** Builds a query string, omitting undefined fields. */
 export function queryOf(fields: Readonly<Record<string, string | number | boolean | undefined>>): string {
   const known = Object.entries(fields).flatMap(([name, value]) => (value === undefined ? [] : [[name, String(value)]]))
   return new URLSearchParams(known).toString()
 }
 
-/** Says where data goes when it leaves this machine: a login counts whenever no coordinator runs here. */
+/** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
 export function sayElsewhere({ isElsewhere, url }: ApiClient): void {
   if (isElsewhere) say(`this goes to ${url}, where you are logged in`)
 }
 
-/** Says once why a command waits. */
+/** Reports that the coordinator is unreachable and the command is waiting. */
 export function sayAway({ message }: Error): void {
   say(awayText(message))
 }
 
 export function awayText(message: string): string {
-  return `${message}\n  waiting until it is back; Ctrl-C ends the waiting`
+  return `${message}\n  waiting until it is back; press Ctrl-C to cancel`
 }

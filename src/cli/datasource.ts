@@ -9,9 +9,9 @@ import { formatBytes } from '../util/format.ts'
 
 export function define(datasource: Command, run: Run): void {
   withCoordinator(
-    addCommand(datasource, 'test <address>', 'look at what the coordinator finds at s3://, gs://, az:// or https://')
+    addCommand(datasource, 'test <address>', "check the coordinator's access to an s3://, gs://, az:// or https:// URL")
   )
-    .option('--secret <id>', 'the stored secret to get in with')
+    .option('--secret <id>', 'stored secret to authenticate with')
     .action(run(test))
 }
 
@@ -20,7 +20,6 @@ interface Folder {
   readonly files: readonly { readonly path: string; readonly size: string }[]
 }
 
-/** Files that are shown by name. */
 const SHOWN = 10
 
 async function test(address: string, command: CommandOptions & { readonly secret?: string }): Promise<void> {

@@ -18,8 +18,8 @@ Each finding has a code and a severity: ok, note, warning or broken. Any broken 
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
-    .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
-    .option('--no-self-tests', 'do not run a test task on each platform, which takes a few seconds')
+    .option('--data <dir>', 'node data directory; default: all your nodes on this machine')
+    .option('--no-self-tests', 'skip the test task on each platform, which takes a few seconds')
     .addHelpText('after', HELP)
     .action(run(doctor))
 }

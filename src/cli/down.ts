@@ -7,19 +7,17 @@ import { type CommandOptions, printResult, say } from './output.ts'
 import { managerOf, removeService } from '../cluster/service/service-node.ts'
 
 export function define(command: Command, run: Run): void {
-  withOutput(command)
-    .option('--leave', 'the worker of this machine does not belong to its coordinator any more')
-    .action(run(down))
+  withOutput(command).option('--leave', "also detach this machine's worker from its coordinator").action(run(down))
 }
 
-/** Ends the nodes that `up` or `join` started. Jobs, results and ledger stay. */
+/** Stops the nodes started by `up` or `join`. Jobs, results and ledger are kept. */
 async function down(command: CommandOptions & { readonly leave?: boolean }): Promise<void> {
   if (command.output !== 'json') say('stopping: running tasks may finish and hand over their results …')
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)
     if (await stopBackgroundNode(role, dataFolder(role))) stopped.push(role)
   const left = command.leave === true && (await placeHere()) !== undefined
-  // it would start the worker again, without the key of its network and for any coordinator; so it goes first
+  // Remove the service first: it would restart the worker without its network key, open to any coordinator.
   const manager = left ? await managerOf('worker', dataFolder('worker')) : undefined
   if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
@@ -33,6 +31,6 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
     command.leave === true
       ? '  this machine belongs to no coordinator now: ' +
           '"nightshift join CODE" joins one, "nightshift up" starts one here'
-      : '  "nightshift up" goes on where it was'
+      : '  "nightshift up" resumes where it stopped'
   )
 }

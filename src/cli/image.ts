@@ -17,20 +17,20 @@ import { openChecked } from '../fs/read-file.ts'
 
 export function define(image: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(image, spec, description))
-  command('list', 'all images the coordinator has').action(run(list))
-  command('pull <name>', 'get one from its registry, so that jobs need not wait for it').action(run(pull))
-  command('import <file|->', 'take one from an archive made by "docker save", or an OCI layout as tar')
-    // the name in a stranger's archive could be that of any image which jobs run
-    .requiredOption('--name <name>', 'what jobs call it')
+  command('list', "list the coordinator's images").action(run(list))
+  command('pull <name>', 'pull an image from its registry ahead of a job').action(run(pull))
+  command('import <file|->', 'import a "docker save" archive or an OCI layout tar')
+    // Required, because the name in an untrusted archive could shadow an image that jobs use.
+    .requiredOption('--name <name>', 'image name')
     .action(run(importImage))
-  command('build <dir>', 'make one from the image.json or requirements.txt in a folder, without a container engine')
-    .option('--name <name>', 'what jobs call it; default what the manifest.json there says')
-    .option('--out <file|->', 'write it as an archive, instead of giving it to the coordinator')
+  command('build <dir>', 'build an image from image.json or requirements.txt, without a container engine')
+    .option('--name <name>', 'image name; default: from manifest.json')
+    .option('--out <file|->', 'write an archive instead of uploading to the coordinator')
     .action(run(build))
-  command('export <name>', 'write one as an archive that "docker load" takes')
-    .requiredOption('--out <file|->', 'where to write it')
+  command('export <name>', 'export an image for "docker load"')
+    .requiredOption('--out <file|->', 'output file')
     .action(run(exportImage))
-  command('remove <name>', 'remove one').action(run(remove))
+  command('remove <name>', 'remove an image').action(run(remove))
 }
 
 async function list(command: CommandOptions): Promise<void> {
@@ -55,7 +55,7 @@ async function importImage(file: string, command: CommandOptions & { readonly na
   const client = await findCoordinator(command.data)
   const bytes = file === '-' ? undefined : await sizeOf(file)
   const query = `?name=${encodeURIComponent(command.name)}`
-  // all users of the coordinator get it, and one of them may have made a link of this name
+  // Every user of the coordinator can read the image, and one of them may have planted a symlink at this path.
   const data = file === '-' ? process.stdin : (await openChecked(file)).createReadStream()
   const image = await withByteProgress(
     'importing the image',
@@ -135,5 +135,5 @@ async function remove(name: string, command: CommandOptions): Promise<void> {
   printResult(command.output, { removed: name }, `${name} is removed`)
 }
 
-/** These show their progress, and ask before a build. */
+/** Image operations with terminal progress and build approval. */
 export const { pullImage, makeImage, bringImage, provideImage } = imageTools(TERMINAL)

@@ -19,11 +19,11 @@ import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } fro
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
-    .argument('[code]', 'the code that "nightshift up" printed on the first machine; - asks for it')
-    .option('--name <name>', 'what this machine is called in lists; default its host name')
-    .option('--foreground', 'stay in this terminal, and end with it')
+    .argument('[code]', 'join code printed by "nightshift up"; - reads it from a prompt or stdin')
+    .option('--name <name>', 'display name of this machine; default: its hostname')
+    .option('--foreground', 'run in the foreground')
     .option('--new', 'on the first machine: print another code')
-    .option('--expires <time>', 'with --new: how long the code is good for, like 10m or 7d; default 1h', someTime)
+    .option('--expires <time>', 'with --new: lifetime of the code, like 10m or 7d; default 1h', someTime)
     .addOption(allowProcessIsolationOption())
     .action(run(join))
 }
@@ -37,7 +37,7 @@ interface JoinCommand extends CommandOptions, SandboxFlags {
 }
 
 async function join(given: string | undefined, command: JoinCommand): Promise<number> {
-  // other users of this machine see the words of a command; "-" keeps the code from them from the beginning
+  // Hide the code from other local users' process listings. Passing "-" avoids even the brief exposure.
   process.title = 'nightshift join'
   const code = given === '-' ? await readSecret('join code') : given
   if (command.new === true) {
@@ -67,7 +67,7 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   return EXIT.done
 }
 
-/** Runs the worker as a command of its own, which knows nothing of the code. Ctrl-C reaches both. */
+/** Runs the worker as a child process that never sees the join code. Ctrl-C reaches both. */
 async function workInForeground(): Promise<number> {
   const args = [builtProgram('cli/main.js'), 'worker', '--data', dataFolder('worker'), '--exit-with-parent']
   const worker = spawn(process.execPath, args, { stdio: ['inherit', 'inherit', 'inherit', 'ipc'] })

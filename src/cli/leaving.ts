@@ -2,7 +2,7 @@ import { constants } from 'node:os'
 import { NightshiftError } from '../model/errors.ts'
 import { EXIT } from './output.ts'
 
-/** Aborts after Ctrl-C, for commands that have nothing else to tidy up. A second one ends the process. */
+/** Aborts on Ctrl-C, for commands without other cleanup. A second Ctrl-C kills the process. */
 export function untilInterrupted(): AbortSignal {
   const stop = new AbortController()
   process.once('SIGINT', () => stop.abort(new NightshiftError('NS_E_ABORTED', 'you stopped the command')))
@@ -14,7 +14,7 @@ const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 /** Why a command stops waiting for a job that has not ended. */
 type LeaveReason = 'timeout' | 'stalled' | NodeJS.Signals
 
-/** Tells a command when to stop waiting: after Ctrl-C, or when a time is over. A second Ctrl-C ends the process. */
+/** Cancels a command's wait on a signal or timeout. A second signal exits the process. */
 export class Leaving {
   readonly #controller = new AbortController()
   readonly #timers = new Set<NodeJS.Timeout>()
@@ -27,28 +27,27 @@ export class Leaving {
     if (timeoutS !== undefined) this.after(timeoutS, 'timeout')
   }
 
-  /** Aborts when it is time to leave. */
   get signal(): AbortSignal {
     return this.#controller.signal
   }
 
-  /** The job could not be placed in time, which needs other words than the rest. */
+  /** Whether the placement timeout expired, which is reported differently. */
   get isStalled(): boolean {
     return this.signal.aborted && this.#reason === 'stalled'
   }
 
-  /** The beginning of a sentence. */
+  /** The reason, phrased to start a message. */
   get cause(): string {
     return this.#reason === 'timeout' ? `${this.#timeoutS ?? 0} s are over` : 'you stopped the command'
   }
 
   get exitCode(): number {
     if (this.#reason === 'stalled') return EXIT.notPlaced
-    // as shells count: 130 after Ctrl-C
+    // Shell convention: 128 + signal number.
     return this.#reason === 'timeout' ? EXIT.timeout : 128 + constants.signals[this.#reason]
   }
 
-  /** Returns what stops the clock. */
+  /** Aborts after a delay. Returns a function that cancels the timer. */
   after(seconds: number, reason: 'timeout' | 'stalled'): () => void {
     const timer = setTimeout(() => this.#leave(reason), seconds * 1000)
     this.#timers.add(timer)

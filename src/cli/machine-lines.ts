@@ -3,7 +3,7 @@ import { counted } from '../model/words.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { formatBytes, formatDuration, present, reasonText } from '../util/format.ts'
 
-/** What the worker of this machine lends, or why it lends nothing now. */
+/** Describes the local worker's capacity, or why it takes no work. */
 export function workerLine(status: (WorkerStatus & Pick<ServedWorkerStatus, 'failedSelfTests'>) | undefined): string {
   if (status === undefined) return 'the worker of this machine has ended: "nightshift doctor" says why'
   const { state, reason, allowance, coordinators } = status
@@ -20,7 +20,7 @@ export function workerLine(status: (WorkerStatus & Pick<ServedWorkerStatus, 'fai
   )
 }
 
-/** The line to paste on the next machine. Other users there see the words of a program, but echo is the shell's own. */
+/** The join command for another machine. The echo builtin keeps the code out of process listings. */
 export function nextMachineLines({
   code,
   endsAt
@@ -36,19 +36,19 @@ export function nextMachineLines({
   ]
 }
 
-/** How what was started lasts, and ends. */
+/** Hints for starting the node at boot and stopping it. */
 export function goesOnLines(role?: 'worker'): readonly string[] {
   return [
-    '  nightshift service install                   have it start by itself after a reboot',
+    '  nightshift service install                   start it at boot',
     role === 'worker'
-      ? '  nightshift down                              end it; "nightshift up" starts it again'
-      : '  nightshift down                              end it; "nightshift up" goes on with your jobs'
+      ? '  nightshift down                              stop it; "nightshift up" starts it again'
+      : '  nightshift down                              stop it; "nightshift up" resumes your jobs'
   ]
 }
 
 /**
- * How workers join a coordinator at these addresses, those that other machines can use first.
- * @param ownOnly it works with its owner's machines only
+ * Join commands for a coordinator's addresses, non-loopback first.
+ * @param ownOnly the coordinator accepts only own workers
  */
 export function joinLines(addresses: readonly string[], ownOnly: boolean): readonly string[] {
   if (ownOnly) return ['  other machines join with a code: "nightshift join --new" prints one']

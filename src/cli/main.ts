@@ -12,7 +12,7 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   process.exit()
 })
 
-// Node does not notice when a full disk takes only a part of a write, and the result would seem whole
+// Node ignores short writes on a full disk, which would silently truncate the output.
 if (fstatSync(1).isFile())
   process.stdout._write = (data: Uint8Array, _, done) => {
     try {
@@ -23,18 +23,18 @@ if (fstatSync(1).isFile())
     done()
   }
 
-// it would name the current folder, which may be a stranger's, for the settings and the cache
+// An empty HOME would resolve config and cache to the working directory, which may be untrusted.
 if (process.env['HOME'] === '')
   try {
     process.env['HOME'] = userInfo().homedir || '/'
   } catch {
-    // in a container a user may have no entry
+    // A container user may have no passwd entry.
     process.env['HOME'] = '/'
   }
 
 function load(file: string): unknown {
   if (process.env['NIGHTSHIFT_DEBUG'] === undefined) return new CachedLoader(builtProgram('.')).load(file)
-  // stack traces then name lines of the source, which needs Node's own loader
+  // Source-mapped stack traces need Node's own loader.
   process.setSourceMapsEnabled(true)
   return createRequire(import.meta.url)(file)
 }

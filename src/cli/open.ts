@@ -5,8 +5,8 @@ import { pageLink, openInBrowser } from '../sdk/dashboard-link.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
-    .option('--worker', 'the page of the worker on this machine, instead of the coordinator')
-    .option('--data <dir>', 'data folder of the node')
+    .option('--worker', "open the local worker's dashboard instead of the coordinator's")
+    .option('--data <dir>', 'node data directory')
     .option('--no-browser', 'only print the link')
     .action(run(open))
 }
@@ -16,7 +16,7 @@ interface OpenCommand extends CommandOptions {
   readonly browser: boolean
 }
 
-/** `nightshift open`: the page of a node, signed in by a link that works once. */
+/** `nightshift open`: opens a node's dashboard with a one-time sign-in URL. */
 async function open({ output, data, worker, browser }: OpenCommand): Promise<void> {
   const link = await pageLink({ data, isWorker: worker === true })
   printResult(output, link, link.url)
@@ -30,7 +30,7 @@ async function open({ output, data, worker, browser }: OpenCommand): Promise<voi
   )
 }
 
-/** How a browser reaches the link where the user has come by ssh. */
+/** In an SSH session, the port-forwarding command needed to reach the URL. */
 export function tunnelLines(url: string, env = process.env): readonly string[] {
   const [, , address, sshPort = '22'] = env['SSH_CONNECTION']?.split(' ') ?? []
   const { hostname, port } = new URL(url)

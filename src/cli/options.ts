@@ -2,40 +2,38 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { StringValue } from 'ms'
 import ms from 'ms'
 
-/** What a command does with its arguments and options. Returns the exit code; nothing means 0. */
+/** A command handler. Returns the exit code; undefined means 0. */
 type Action = (...args: never[]) => Promise<number | void>
 
-/** Makes an action the function that commander calls. */
+/** Wraps an action as a commander callback. */
 export type Run = (action: Action) => (...args: unknown[]) => Promise<void>
 
-/** An action whose file is loaded only when it runs, so that other commands start fast. */
+/** Imports an action on first use, to keep startup fast. */
 export function later(load: () => Promise<Action>): Action {
   return async (...args) => await (await load())(...args)
 }
 
-/** Adds a command with the options that every command takes. `spec` has its name and arguments. */
+/** Adds a subcommand with the common options. `spec` is its name and arguments. */
 export function addCommand(parent: Command, spec: string, description: string): Command {
   return withOutput(parent.command(spec).description(description))
 }
 
 export function withOutput(command: Command): Command {
-  return command.addOption(
-    new Option('--output <format>', 'how results are printed').choices(['table', 'json']).default('table')
-  )
+  return command.addOption(new Option('--output <format>', 'output format').choices(['table', 'json']).default('table'))
 }
 
-/** For commands that ask a coordinator. */
+/** Adds the option that selects a coordinator. */
 export function withCoordinator(command: Command): Command {
-  return command.option('--data <dir>', 'data folder of the coordinator to talk to')
+  return command.option('--data <dir>', 'data directory of the coordinator')
 }
 
-/** For commands that run an app here. */
+/** Option for commands that run an app locally. */
 export const ALLOW_PROCESS_ISOLATION = [
   '--allow-process-isolation',
-  'run the app without a question although this machine cannot isolate it: it can do everything you can'
+  'skip the confirmation if no sandbox is available; the app then has your full privileges'
 ] as const
 
-/** Reads a number from `least` to `most`. Commander adds the option and the value to its error. */
+/** Parser for a number in an inclusive range. Commander adds the option name and value to errors. */
 export function numberIn(least: number, most: number, kind = 'a number'): (text: string) => number {
   return text => {
     const value = Number(text)
@@ -56,7 +54,7 @@ export function wholeIn(least: number, most: number): (text: string) => number {
 export const anyNumber = numberIn(0, Number.MAX_SAFE_INTEGER)
 export const anyWhole = wholeIn(0, Number.MAX_SAFE_INTEGER)
 
-/** Milliseconds of a time like `90s`, `30m`, `2h` and `1d`. */
+/** Parses a duration like `90s`, `30m`, `2h` or `1d` into milliseconds. */
 export function someTime(text: string): number {
   const value = /^\d+(\.\d+)?\s*[a-z]+$/i.test(text) ? (ms(text as StringValue) as number | undefined) : undefined
   if (value !== undefined && Number.isFinite(value) && value >= 1) return value

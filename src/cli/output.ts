@@ -22,7 +22,7 @@ export function print(text: string): void {
   process.stdout.write(printable(text) + '\n')
 }
 
-/** Writes everything that is not a result to stderr. */
+/** Writes a diagnostic line to stderr. */
 export function say(text: string): void {
   process.stderr.write(printable(text) + '\n')
 }
@@ -44,12 +44,12 @@ export function printResult(format: Format, value: unknown, ...lines: readonly (
   else for (const line of present(...lines)) print(line)
 }
 
-/** Titles of columns, and the text of a cell. */
+/** Cell formatters by column title. */
 export type Columns<T> = Readonly<Record<string, (row: T) => string>>
 
 /**
- * Prints rows as a table for people.
- * @param json what programs get; default the rows under `name`
+ * Prints rows as a table.
+ * @param json the JSON output; defaults to the rows under `name`
  */
 export function printRows<T extends object>(
   format: Format,
@@ -75,7 +75,7 @@ export function printRows<T extends object>(
   print(table.toString())
 }
 
-/** Each line of a cell is made as wide as the widest: with what two strangers say that would take gigabytes. */
+/** Truncates and flattens untrusted text: padding a very tall cell to a very wide one could take gigabytes. */
 function cellText(text: string): string {
   return shortened(text).replaceAll('\n', ' ')
 }
@@ -97,7 +97,7 @@ const NO_LINES = {
   'right-mid': ''
 }
 
-/** Says what went wrong and what to do about it. Returns the exit code for it. */
+/** Prints an error with its remedy, and returns the exit code. */
 export function printError(error: unknown): number {
   const known = asNightshiftError(error)
   say(`${colours.red('error')} ${known.code}: ${known.message}`)
@@ -118,8 +118,8 @@ const USAGE_ERRORS: readonly ErrorCode[] = [
 ]
 
 /**
- * Keeps this program's own colours. Names and reasons in the text may come from strangers, and with others they could
- * hide a part of what is copied.
+ * Escapes control characters except the colour codes this program uses. With other codes, untrusted text could conceal
+ * part of a command that the user copies.
  */
 export function printable(text: string): string {
   return text
@@ -128,10 +128,7 @@ export function printable(text: string): string {
     .join('')
 }
 
-/**
- * Shows control characters instead of letting a stranger's text move the cursor, change title and colours, or have
- * the rest of its line written backwards.
- */
+/** Escapes control characters and bidi overrides, to prevent terminal escape injection. */
 export function escapeControls(text: string): string {
   return text.replace(/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u202d\u202e]/g, character => {
     const code = character.charCodeAt(0).toString(16).padStart(2, '0')
@@ -153,7 +150,7 @@ function wantsColours(): boolean {
 export async function saveOrPrint(out: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
   if (out !== '-') return await saveNamed(out, read)
   if (!process.stdout.isTTY) return await pipeline(await read(), process.stdout)
-  // it may be what a stranger's coordinator says
+  // The data may come from an untrusted coordinator.
   const decoder = new TextDecoder()
   for await (const part of await read()) process.stdout.write(escapeControls(decoder.decode(part, { stream: true })))
 }

@@ -8,62 +8,47 @@ import { escapeControls, EXIT, printError, printJson } from './output.ts'
 import { requireSupportedPlatform } from './platform.ts'
 import { searchNoCurrentFolder } from './search-path.ts'
 
-/** A file that defines one noun of the command line, and does what its commands say. */
+/** A module that implements one top-level command. */
 interface CommandFile {
   readonly define: (command: Command, run: Run, argv: readonly string[]) => void
 }
 
-/** The first words of the command line. Only the file of the word that is used gets loaded. */
+/** Top-level commands. Only the module of the invoked command is loaded. */
 const COMMANDS: Readonly<Record<string, readonly [description: string, load: () => Promise<CommandFile>]>> = {
-  up: ['put this machine to work, and say how others join it', async () => await import('./up.ts')],
-  join: ['lend this machine to the one that gave you a code', async () => await import('./join.ts')],
-  down: ['end what "up" or "join" started on this machine', async () => await import('./down.ts')],
-  open: ['open the page of a node in the browser, signed in', async () => await import('./open.ts')],
+  up: ['start a cluster on this machine and print a join code', async () => await import('./up.ts')],
+  join: ['add this machine to a cluster with a join code', async () => await import('./join.ts')],
+  down: ['stop the nodes started by "up" or "join"', async () => await import('./down.ts')],
+  open: ['open the dashboard in a browser', async () => await import('./open.ts')],
   map: ['run a command for each file, line or value, on all machines', async () => await import('./map/map.ts')],
   coordinator: ['run a coordinator in the foreground', async () => await import('./node/coordinator.ts')],
-  worker: ['lend this machine, in the foreground', async () => await import('./node/worker.ts')],
-  status: ['what this node does and why: a coordinator, or a worker', async () => await import('./node/status.ts')],
-  doctor: [
-    'check a node and its machine, with what to do about what is wrong; also while it does not run',
-    async () => await import('./doctor.ts')
-  ],
+  worker: ['run a worker in the foreground', async () => await import('./node/worker.ts')],
+  status: ['show the status of the local nodes', async () => await import('./node/status.ts')],
+  doctor: ['diagnose this machine and its nodes, and suggest fixes', async () => await import('./doctor.ts')],
   job: ['run and follow jobs', async () => await import('./job/job.ts')],
-  app: ['make, test and push apps', async () => await import('./app/app.ts')],
-  engine: ['make, test and push partitioners and assemblers', async () => await import('./app/app.ts')],
-  example: [
-    'real workloads that run as they are, to look at and to copy',
-    async () => await import('./example/example.ts')
-  ],
-  image: ['container images of the coordinator', async () => await import('./image.ts')],
-  node: ['workers: those of a coordinator, and the one on this machine', async () => await import('./node/node.ts')],
-  config: ["what a worker's owner allows on the machine", async () => await import('./node/config.ts')],
-  service: [
-    'a node that runs by itself: a systemd user unit, or a launchd agent',
-    async () => await import('./service.ts')
-  ],
-  wallet: ['accounts, payments and who owes whom', async () => await import('./ledger/wallet.ts')],
-  ledger: [
-    'check, export and repair the ledger of a coordinator, or the receipts of a worker',
-    async () => await import('./ledger/ledger.ts')
-  ],
-  receipt: ['proof of what was done and paid, for anyone to check', async () => await import('./receipt.ts')],
-  cluster: ['a local cluster to test with, of real processes', async () => await import('./cluster.ts')],
-  key: [
-    'API keys of people and programs, and the key of a private network',
-    async () => await import('./access/key.ts')
-  ],
-  user: ['people who may use this coordinator', async () => await import('./access/user.ts')],
-  secret: ['keys for places where your data is', async () => await import('./access/secret.ts')],
-  template: ['jobs that are prepared under a name', async () => await import('./template.ts')],
-  datasource: ['places where your data is', async () => await import('./datasource.ts')],
-  webhook: ['addresses that are told of your jobs', async () => await import('./access/webhook.ts')],
+  app: ['create, test and push apps', async () => await import('./app/app.ts')],
+  engine: ['create, test and push partitioners and assemblers', async () => await import('./app/app.ts')],
+  example: ['list and run example workloads', async () => await import('./example/example.ts')],
+  image: ['manage container images', async () => await import('./image.ts')],
+  node: ['inspect and control workers', async () => await import('./node/node.ts')],
+  config: ["configure the worker's limits and schedule", async () => await import('./node/config.ts')],
+  service: ['run a node as a systemd user unit or launchd agent', async () => await import('./service.ts')],
+  wallet: ['manage accounts and payments', async () => await import('./ledger/wallet.ts')],
+  ledger: ["verify, export and repair a ledger or a worker's receipts", async () => await import('./ledger/ledger.ts')],
+  receipt: ['verify and export signed receipts', async () => await import('./receipt.ts')],
+  cluster: ['manage a local test cluster', async () => await import('./cluster.ts')],
+  key: ['manage API keys and network keys', async () => await import('./access/key.ts')],
+  user: ['manage users', async () => await import('./access/user.ts')],
+  secret: ['manage data source credentials', async () => await import('./access/secret.ts')],
+  template: ['manage job templates', async () => await import('./template.ts')],
+  datasource: ['test access to data sources', async () => await import('./datasource.ts')],
+  webhook: ['manage webhooks for job events', async () => await import('./access/webhook.ts')],
   auth: ['show who you are logged in as, or log in', async () => await import('./access/login.ts')],
-  login: ['use the coordinator of another machine', async () => await import('./access/login.ts')],
-  logout: ['forget the coordinator of the other machine, and your key', async () => await import('./access/login.ts')],
-  version: ['the version', async () => await import('./version.ts')]
+  login: ['log in to a remote coordinator', async () => await import('./access/login.ts')],
+  logout: ['remove the stored login', async () => await import('./access/login.ts')],
+  version: ['print the version', async () => await import('./version.ts')]
 }
 
-/** Users need these most when something is wrong. `doctor` reports what `checkSurroundings` would refuse. */
+/** These skip `checkSurroundings`, as they are needed when something is wrong. `doctor` reports the same problems. */
 const ALWAYS_RUN = ['doctor', 'down']
 
 /** Parses a command line, runs its command, and returns the exit code. */
@@ -101,7 +86,7 @@ async function checkSurroundings(argv: readonly string[]): Promise<void> {
   await claimTemporaryFolder()
 }
 
-/** Any write of any command can meet a full disk, which is no defect of the program. */
+/** Maps out-of-space errors to NS_E_DISK, so they are not reported as internal errors. */
 function withFullDisk(cause: unknown): unknown {
   const { code = '' } = (cause ?? {}) as NodeJS.ErrnoException
   if (!['ENOSPC', 'EDQUOT', 'EFBIG'].includes(code)) return cause
@@ -112,35 +97,35 @@ function withFullDisk(cause: unknown): unknown {
 }
 
 /**
- * A `*` of the shell may have brought options from the folder of a stranger, whose `--joblog=LINK` would have lines
- * added to any file. Behind `--` only the separators of `map` count.
+ * Guards against wildcard injection: in an untrusted directory, `*` can expand to a file named `--joblog=SYMLINK`,
+ * which would append to any file. After `--`, only the separators of `map` are checked.
  */
 async function checkNoFiles(words: readonly string[]): Promise<void> {
   const end = words.includes('--') ? words.indexOf('--') : words.length
   for (const word of words.filter((word, i) => (i <= end && /^-./s.test(word)) || /^:{3,4}\+?$/.test(word)))
     if (await isFileName(word).catch(() => false))
       throw new NightshiftError('NS_E_USAGE', `${JSON.stringify(word)} is the name of a file here`, {
-        remedy: 'it would be taken for an option: rename it, or write ./* in the place of *'
+        remedy: 'it would be taken for an option: rename it, or write ./* instead of *'
       })
 }
 
 async function isFileName(word: string): Promise<boolean> {
-  // a shell also finds what cannot be looked at: in a folder that may only be listed, or by too long a path
+  // Check only the first component: a glob also matches paths that lstat cannot reach (unsearchable or too long).
   const [name = ''] = word.split('/')
-  // that sign stands for bytes that are no UTF-8, and no file is found by it
+  // U+FFFD replaces invalid UTF-8, so lstat would not find the file.
   if (name.includes('\uFFFD')) return (await readdir('.')).includes(name)
   return await lstat(name).then(() => true)
 }
 
-/** All first words with their descriptions, and the commands of the one in `argv`. */
+/** Builds the program with all top-level commands, and the subcommands of the one in `argv`. */
 export async function programFor(argv: readonly string[], run: Run): Promise<Command> {
   const program = new Command('nightshift')
     .description('Puts spare machines on the night shift: batch work among peers, checked and paid.')
     .version(VERSION, '--version', 'print the version')
     .exitOverride()
-    // its errors quote words that a * may have brought from the folder of a stranger
+    // Errors quote arguments, which may be untrusted file names from a glob.
     .configureOutput({ outputError: (text, write) => write(escapeControls(text)) })
-    .showHelpAfterError('(add --help for what is possible)')
+    .showHelpAfterError('(add --help for usage)')
     .enablePositionalOptions()
   const word = argv[2] === 'help' ? argv[3] : argv[2]
   for (const [name, [description, load]] of Object.entries(COMMANDS)) {
@@ -153,7 +138,7 @@ export async function programFor(argv: readonly string[], run: Run): Promise<Com
   return program
 }
 
-/** Looks at the words themselves, so that a command line that cannot be parsed also gets its error as JSON. */
+/** Inspects raw argv, so that parse errors are also reported as JSON. */
 function wantsJson(argv: readonly string[]): boolean {
   return argv.some((word, i) => word === '--output=json' || (word === '--output' && argv[i + 1] === 'json'))
 }

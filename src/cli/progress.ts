@@ -3,7 +3,7 @@ import { createLogUpdate } from 'log-update'
 import { colours, printable, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
 
-/** The text at the end of a terminal, replaced whenever it changes. */
+/** Text at the bottom of a terminal that is redrawn in place. */
 export class LiveText {
   readonly #update: ReturnType<typeof createLogUpdate>
 
@@ -11,7 +11,7 @@ export class LiveText {
     this.#update = createLogUpdate(terminal)
   }
 
-  /** Undefined where the stream is no terminal: then lines must do. */
+  /** Undefined if the stream is not a TTY. */
   static on(stream: WriteStream): LiveText | undefined {
     return stream.isTTY ? new LiveText(stream) : undefined
   }
@@ -22,12 +22,12 @@ export class LiveText {
     this.#update(printable(text))
   }
 
-  /** Takes the text away, so that lines can be written in its place. */
+  /** Erases the text, so that ordinary lines can be written. */
   clear(): void {
     this.#update.clear()
   }
 
-  /** Leaves the text where it is. */
+  /** Leaves the final text on screen. */
   done(): void {
     this.#update.done()
   }
@@ -35,7 +35,6 @@ export class LiveText {
 
 const BAR_WIDTH = 24
 
-/** A bar for the text at a terminal. */
 export function progressBar(done: number, total: number): string {
   const filled = total === 0 ? 0 : Math.round((BAR_WIDTH * done) / total)
   return colours.green('█'.repeat(filled)) + colours.dim('░'.repeat(BAR_WIDTH - filled))
@@ -44,12 +43,12 @@ export function progressBar(done: number, total: number): string {
 const FIRST_INTERVAL_MS = 5000
 const LAST_INTERVAL_MS = 60_000
 
-/** Keeps a log short: lines about the same thing come at growing intervals, in the end once a minute. */
+/** Throttles progress lines with exponential backoff, down to one a minute. */
 export class Pace {
   #intervalMs = FIRST_INTERVAL_MS / 2
   #dueAt = 0
 
-  /** True when a line is due; then the next one takes longer. */
+  /** Whether a line is due. If so, doubles the interval. */
   isDue(now: number): boolean {
     if (now < this.#dueAt) return false
     this.#intervalMs = Math.min(2 * this.#intervalMs, LAST_INTERVAL_MS)
@@ -58,24 +57,23 @@ export class Pace {
   }
 }
 
-/** What takes less time is not worth a line, milliseconds. */
+/** Shorter transfers show no progress. */
 const QUIET_MS = 2000
 const REFRESH_MS = 250
 
 /** Counts the bytes of a transfer. */
 export interface ByteCounter {
-  /** Counts what flows through. */
+  /** Passes data through, counting it. */
   readonly count: (data: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
-  /** Counts bytes that are there already; they do not make the transfer look fast. */
+  /** Counts bytes that needed no transfer. They are excluded from the rate. */
   readonly skip: (bytes: number) => void
-  /** Takes over a count that is kept elsewhere. */
+  /** Sets the count from an external source. */
   readonly set: (bytes: number, total?: number) => void
 }
 
 /**
- * Shows bytes, percent and rate of `work` on stderr while it runs, in one live line on a terminal, else in lines at
- * growing intervals. The lines come when nothing flows too, so that a transfer that hangs can be told from one that
- * works.
+ * Shows the progress and rate of `work` on stderr: live on a terminal, otherwise as throttled lines. Updates are
+ * timer-driven, so a stalled transfer is visible.
  */
 export async function withByteProgress<T>(
   what: string,
@@ -126,7 +124,7 @@ export function amountText(done: number, total: number | undefined, bytesPerSeco
   return `${amount}, ${formatBytes(Math.round(bytesPerSecond))}/s`
 }
 
-/** Says what a command is busy with: in one live line on a terminal, else in a line for each step. */
+/** Shows the current step: live on a terminal, otherwise one line per step. */
 export class Steps {
   readonly #live = LiveText.on(process.stderr)
   readonly #pace = new Pace()

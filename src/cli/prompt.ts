@@ -29,19 +29,19 @@ export async function promptChoice<T extends string>(question: string, choices: 
   }
 }
 
-/** True after `--yes`, or when the user says so. */
+/** True with `--yes`, or if the user confirms. */
 export async function confirmed({ yes }: { readonly yes?: boolean }, question: string): Promise<boolean> {
   if (yes === true) return true
   if (!process.stdin.isTTY)
     throw new NightshiftError('NS_E_USAGE', 'this needs a confirmation, and there is no terminal to ask at', {
-      remedy: 'add --yes to go on without a question'
+      remedy: 'add --yes to skip the confirmation'
     })
   if (await answersYes(question)) return true
   say('nothing was changed')
   return false
 }
 
-/** Asks at the terminal. There must be one. */
+/** Requires a terminal. */
 async function answersYes(question: string, input: ReadStream = process.stdin): Promise<boolean> {
   const dialog = createDialog({ input, output: process.stderr })
   try {
@@ -52,7 +52,7 @@ async function answersYes(question: string, input: ReadStream = process.stdin): 
   }
 }
 
-/** What the user types, also where standard input is data, as with `--input -`. Undefined without a terminal. */
+/** The terminal input, even when stdin carries data (`--input -`). Undefined without a terminal. */
 function keyboard(): ReadStream | undefined {
   if (process.stdin.isTTY) return process.stdin
   try {

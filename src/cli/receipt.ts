@@ -22,19 +22,19 @@ them. It does not prove that the parameters are the ones you intended, that the 
 the output was assembled from their results.`
 
 export function define(receipt: Command, run: Run): void {
-  withCoordinator(addCommand(receipt, 'verify <file>', 'check a receipt: every signature, line and sum; needs no node'))
+  withCoordinator(addCommand(receipt, 'verify <file>', "verify a receipt's signatures and totals, offline"))
     .option('--outputs <dir>', 'compare these output files with those of the job')
-    .option('--rerun <n>', 'run this many of its chunks again here, drawn at random', wholeIn(1, 1_000_000))
-    .option('--seed <text>', 'draw the same chunks again')
-    .option('--app <dir>', 'for --rerun: folder of the app; default: by hash from the coordinator')
-    .option('--input <file|dir|->', 'for --rerun: the input of the job, to be cut again')
+    .option('--rerun <n>', 'rerun N randomly sampled chunks locally', wholeIn(1, 1_000_000))
+    .option('--seed <text>', 'seed for a reproducible sample')
+    .option('--app <dir>', 'for --rerun: app directory; default: by hash from the coordinator')
+    .option('--input <file|dir|->', 'for --rerun: the input of the job, to be partitioned again')
     .option(...ALLOW_PROCESS_ISOLATION)
-    .option('--chunks <dir>', 'for --rerun: its chunks as data_<n>.bin, where it was cut by a block')
+    .option('--chunks <dir>', 'for --rerun: its chunks as data_<n>.bin, if it used a custom partitioner')
     .addHelpText('after', VERIFY_HELP)
     .action(run(verify))
-  addCommand(receipt, 'export', 'write what a worker did and was paid, in one file it signs; the worker must not run')
-    .requiredOption('--out <file>', 'where to write it')
-    .option('--data <dir>', 'data folder of the worker')
+  addCommand(receipt, 'export', "export a stopped worker's work and payments as a signed receipt")
+    .requiredOption('--out <file>', 'output file')
+    .option('--data <dir>', 'worker data directory')
     .action(run(exportLifetime))
 }
 
@@ -44,7 +44,7 @@ interface VerifyCommand extends CommandOptions, RerunSources {
   readonly seed?: string
 }
 
-/** Checks everything that needs no node, database or network. The exit code is 4 when something is wrong. */
+/** Verifies a receipt offline. Exits with 4 if a check fails. */
 async function verify(file: string, command: VerifyCommand): Promise<number> {
   const sample =
     command.rerun === undefined
@@ -126,7 +126,7 @@ function jobLines(
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),
     `  confidence  ${confidence.achieved ?? 'none'} % reached, ${confidence.asked} % asked for; ` +
-      `${counted(checks.audits, 'result')} drawn by lot and run again, ${counted(statement.disputes, 'chunk')} ` +
+      `${counted(checks.audits, 'result')} audited at random, ${counted(statement.disputes, 'chunk')} ` +
       `with results that differed, ${counted(statement.strikes, 'result')} found wrong, ` +
       `${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,
     outputs !== undefined && `  outputs     ${statement.outputs} files in ${outputs} are those of the receipt`,

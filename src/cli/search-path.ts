@@ -3,19 +3,19 @@ import { delimiter, isAbsolute } from 'node:path'
 let wasSearched = false
 
 /**
- * A PATH that ends with a colon names the current folder, which may be a stranger's. Its user may never notice that,
- * but commands and their nodes look for programs that most machines lack, such as nvidia-smi.
+ * Removes relative PATH entries, such as the one a trailing colon implies. We probe for programs that most machines
+ * lack (nvidia-smi), so an untrusted working directory could otherwise supply them.
  */
 export function searchNoCurrentFolder(): void {
   const named = (process.env['PATH'] ?? '').split(delimiter)
   const folders = named.filter(isAbsolute)
   wasSearched = folders.length < named.length
-  // an empty one names it too
+  // An empty PATH also means the working directory.
   if (folders.length === 0) delete process.env['PATH']
   else process.env['PATH'] = folders.join(delimiter)
 }
 
-/** Whether the shell that has called this command looks for programs in the current folder, or below it. */
+/** Whether the inherited PATH had relative entries. */
 export function shellSearchesHere(): boolean {
   return wasSearched
 }

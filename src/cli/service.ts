@@ -31,7 +31,7 @@ import { checkStatePath } from '../fs/ownership.ts'
 export function define(service: Command, run: Run): void {
   service.enablePositionalOptions()
   const command = (name: string, description: string, role = '<role>'): Command =>
-    addCommand(service, name, description).addArgument(new Argument(role, 'which node').choices(ROLES))
+    addCommand(service, name, description).addArgument(new Argument(role, 'node role').choices(ROLES))
   command(
     'install',
     'install a worker or coordinator with the options of that command, and start it; ' +
@@ -40,22 +40,22 @@ export function define(service: Command, run: Run): void {
   )
     .argument('[options...]')
     .passThroughOptions()
-    .option('--dry-run', 'print the service and change nothing')
+    .option('--dry-run', 'print the unit file without installing it')
     .option(
       '--memory-max <limit>',
-      'most memory of the node and its sandboxes, e.g. 50% or 8G; before the role',
+      'memory limit of the node and its sandboxes, e.g. 50% or 8G; must precede the role',
       memoryLimit,
       '90%'
     )
     .action(run(install))
-  command('uninstall', 'stop the node and remove the service; its data stays').action(run(uninstall))
+  command('uninstall', 'stop the node and remove the service; its data is kept').action(run(uninstall))
   command('start', 'start the installed node').action(run(start))
   command('stop', 'stop it until the next login or boot').action(run(stop))
-  command('restart', 'start it again, e.g. after an upgrade').action(run(start))
-  command('status', 'whether it runs, and why not', '[role]').action(run(status))
-  command('logs', 'the end of its log')
-    .option('-f, --follow', 'and what comes')
-    .option('--lines <n>', 'how many', wholeIn(1, 1_000_000), 100)
+  command('restart', 'restart the node, e.g. after an upgrade').action(run(start))
+  command('status', 'show the service state and last failure', '[role]').action(run(status))
+  command('logs', 'print recent log lines')
+    .option('-f, --follow', 'stream new lines')
+    .option('--lines <n>', 'number of lines', wholeIn(1, 1_000_000), 100)
     .action(run(logs))
 }
 
@@ -68,7 +68,7 @@ interface InstallCommand extends ServiceCommand {
   readonly memoryMax: string
 }
 
-/** The same command again changes nothing. The exit code is 1 when a node does not run. */
+/** Idempotent. Exits with 1 if a node fails to start. */
 async function install(
   role: ServiceRole | undefined,
   given: readonly string[],
@@ -102,7 +102,7 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   return code
 }
 
-/** Says what came of a start. Returns the exit code. */
+/** Prints the outcome of a start and returns the exit code. */
 function report(command: ServiceCommand, role: ServiceRole, outcome: StartOutcome, more: object = {}): number {
   const log = `"nightshift service logs ${role}" shows its log`
   const lines =
@@ -150,11 +150,11 @@ async function logs(
   return code
 }
 
-/** Refuses now what the node would refuse at every start. */
+/** Rejects options that would make the node fail at every start. */
 async function checkOptions(role: ServiceRole, options: readonly string[]): Promise<void> {
   const { define: defineNode } =
     role === 'worker' ? await import('./node/worker.ts') : await import('./node/coordinator.ts')
-  const command = new Command(role).exitOverride().showHelpAfterError('(add --help for what is possible)')
+  const command = new Command(role).exitOverride().showHelpAfterError('(add --help for usage)')
   for (const add of [defineNode, LEGACY_FLAGS[role]]) add?.(command, () => async () => undefined)
   try {
     await command.parseAsync(options, { from: 'user' })
@@ -188,11 +188,11 @@ async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<vo
     `${file} is removed, and the ${role} is stopped`,
     `  its data stays in ${data}; identity.key there proves ${proves}: ` +
       'keep it, or remove the folder if you need neither',
-    `  ${cacheFolder()} has files that can be made again: remove it once no node runs here`
+    `  ${cacheFolder()} is only a cache: remove it once no node runs here`
   )
 }
 
-/** The exit code is 1 when an installed service does not run. */
+/** Exits with 1 if an installed service is not running. */
 async function status(name: ServiceRole | undefined, command: ServiceCommand): Promise<number> {
   const services = await serviceReports(name === undefined ? ROLES : [name])
   printResult(command.output, { services }, ...services.flatMap(statusLines))

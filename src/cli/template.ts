@@ -17,17 +17,17 @@ import { createTemplateFile, pullTemplate, fetchTemplate } from '../sdk/jobs/sto
 export function define(template: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
     withCoordinator(addCommand(template, spec, description))
-  addCommand(template, 'new <id>', 'write a template to fill in')
+  addCommand(template, 'new <id>', 'scaffold a template file')
     .option('--app <tag>', 'the app that it runs; default: left blank')
     .option('--out <file>', 'default ID.json')
     .action(run(create))
-  command('push <file>', 'store a template, in place of an earlier one with its id')
+  command('push <file>', 'store a template, replacing any with the same id')
     .option('--public', 'all users of the coordinator may use it')
     .action(run(push))
   command('pull <id>', 'write a stored template to a file').option('--out <file>', 'default ID.json').action(run(pull))
   command('get <id>', 'show a stored template').action(run(get))
-  command('list', 'your templates and public ones').action(run(list))
-  command('delete <id>', 'delete one of yours').action(run(remove))
+  command('list', 'list your templates and public ones').action(run(list))
+  command('delete <id>', 'delete a template').action(run(remove))
 }
 
 interface FileCommand extends CommandOptions {
@@ -54,7 +54,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   const { id } = template
   if (!showsName(file, `${id}.json`))
     await requireApproval(TERMINAL, file, async () => await templateReplacement(client, template))
-  // the file may be a stranger's, and has no say in who sees it
+  // The file may be untrusted, so only the flag controls visibility.
   await client.post('/v1/dev/templates', { ...template, isPublic: command.public })
   printResult(command.output, { id }, `${id} is stored`, `  nightshift job run --template ${quoted(id)} --input FILE`)
 }

@@ -20,12 +20,12 @@ import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } fro
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
-    .option('--name <name>', 'what this machine is called in lists; default its host name')
+    .option('--name <name>', 'display name of this machine; default: its hostname')
     .addOption(allowProcessIsolationOption())
     .action(run(up))
 }
 
-/** Starts what this machine was before: the first one of its owner, unless it joined another. */
+/** Starts a coordinator and a worker, or only the worker if this machine has joined another cluster. */
 async function up(command: CommandOptions & SandboxFlags & { readonly name?: string }): Promise<void> {
   claimMachineRoot()
   const place = await placeHere()
@@ -51,7 +51,7 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
     { worker: status, join, page },
     workerLine(status),
     (await readOwnCluster(data))?.ownOnly !== true &&
-      '  its coordinator has run before and stays open to strangers: "--trust private" keeps a job from them',
+      '  its coordinator has run before and stays open to untrusted workers: "--trust private" excludes them',
     '',
     ...nextMachineLines(join),
     '',
@@ -66,7 +66,7 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
   )
 }
 
-/** The nodes are detached, so Ctrl-C would not reach them and leave half a start. */
+/** The nodes are detached and do not receive Ctrl-C, so abort explicitly to avoid a partial start. */
 async function startUnlessInterrupted(name: string | undefined): Promise<void> {
   const interrupted = new AbortController()
   const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the start was interrupted'))
@@ -78,7 +78,7 @@ async function startUnlessInterrupted(name: string | undefined): Promise<void> {
   }
 }
 
-/** A first job, or the way to those there are. */
+/** Suggests next commands, depending on whether any jobs exist. */
 async function nextSteps(): Promise<readonly string[]> {
   const jobs = await (await findCoordinator(dataFolder('coordinator'))).jobs.list({ limit: 1 })
   return [

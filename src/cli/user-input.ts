@@ -4,11 +4,11 @@ import { text } from 'node:stream/consumers'
 import { NightshiftError } from '../model/errors.ts'
 import { givenText } from '../fs/read-text.ts'
 
-/** Reads a secret from a file, at the terminal without showing it, or from standard input: never from an argument. */
+/** Reads a secret from a file, a no-echo prompt or stdin, never from an argument. */
 export async function readSecret(question: string, file?: string): Promise<string> {
   const secret = (file === undefined ? await fromInput(question) : await givenText(file)).replace(/\r?\n$/, '')
   if (secret !== '') return secret
-  throw new NightshiftError('NS_E_USAGE', `${file ?? 'standard input'} has nothing in it`, {
+  throw new NightshiftError('NS_E_USAGE', `${file ?? 'standard input'} is empty`, {
     remedy: 'type the secret at the terminal, or send it: nightshift … < FILE'
   })
 }

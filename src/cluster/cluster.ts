@@ -23,7 +23,7 @@ import { removeClusterFolder } from './remove-folder.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { ownText } from '../fs/read-file.ts'
 
-/** How a worker of a test cluster behaves. The last three are honest, but are hurt from outside. */
+/** Behaviour of a test worker. The last three are honest but subject to external faults. */
 export type BehaviourName =
   | 'honest'
   | 'liar'
@@ -45,7 +45,7 @@ export interface Cluster {
   readonly workers: readonly ClusterWorker[]
 }
 
-/** How many workers there are, and how many of them are liars or slow. */
+/** The number of workers, and how many of them are malicious or slow. */
 export interface ClusterSize {
   readonly workers: number
   readonly liars: number
@@ -53,18 +53,17 @@ export interface ClusterSize {
 }
 
 export interface ClusterOptions extends ClusterSize {
-  /** folder for all data of the cluster */
+  /** root data directory */
   readonly dir: string
-  /** the nodes end with this process */
+  /** the nodes exit with this process */
   readonly owned: boolean
-  /** gives up the start */
+  /** aborts startup */
   readonly signal?: AbortSignal
 }
 
 /**
- * The cluster that `cluster up` left in this folder, whether it still runs or not.
- * @throws NS_E_CONFIG when another user wrote its file, who could have any process of this one ended; and as
- * `checkOwner`
+ * Reads the cluster that `cluster up` recorded in this directory, running or not.
+ * @throws NS_E_CONFIG if another user owns the file, since its pids get killed; see also `checkOwner`
  */
 export async function readCluster(dir: string): Promise<Cluster | undefined> {
   const file = clusterFile(dir)
@@ -74,20 +73,20 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
     throw new NightshiftError('NS_E_CONFIG', `${file} belongs to another user`, {
       remedy: 'run the command as that user, or choose another folder'
     })
-  // their link may lead to another cluster of this user, and a moment later to a file of theirs
+  // TOCTOU: another user's symlink could point at one of our clusters now and at their own file next.
   checkStatePath(file)
   const text = await ownText(file).catch(() => undefined)
-  // it is removed with its folder, so that must be this one, whatever the file says
+  // Ignore the stored path, because this directory gets deleted with the cluster.
   return text === undefined ? undefined : { ...(JSON.parse(text) as Cluster), dir }
 }
 
-/** What is in the folder of a cluster, also when its first start was cut off. */
+/** Entries expected in a cluster directory, even after an interrupted first start. */
 const OWN_NAMES = /^(coordinator|workers?-[\d-]+|logs|not-isolated|network\.key|cluster\.json\.new)$/
 
-/** The folder goes as a whole with the cluster, and when its first start fails. */
+/** Rejects a directory with unrelated files: it is deleted on teardown or a failed first start. */
 async function checkFolder(dir: string): Promise<void> {
   const names = await readdir(dir).catch((): string[] => [])
-  // the key is made first: without it a "coordinator" there is a real one, with its ledger
+  // The key is created first. Without it, a "coordinator" entry is a real node with a real ledger.
   const other = names.find(name => !OWN_NAMES.test(name) || !names.includes('network.key'))
   if (other === undefined) return
   throw new NightshiftError('NS_E_USAGE', `${dir} has ${other}, which would be removed together with the cluster`, {
@@ -100,10 +99,9 @@ export async function clusterIsRunning(cluster: Cluster): Promise<boolean> {
 }
 
 /**
- * Starts a cluster that outlives this process. A cluster whose coordinator has ended, by a reboot for instance, goes on
- * with its identities, jobs and ledger.
- * @throws NS_E_CLUSTER when one runs in this folder already, NS_E_USAGE when the folder has other files,
- * NS_E_ISOLATION when it would no longer isolate its apps
+ * Starts a cluster that outlives this process. A stopped cluster resumes with its identities, jobs and ledger.
+ * @throws NS_E_CLUSTER if it is already running, NS_E_USAGE if the directory has unrelated files, NS_E_ISOLATION if it
+ * could no longer sandbox its apps
  */
 export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise<Cluster> {
   const existing = await readCluster(options.dir)
@@ -114,33 +112,33 @@ export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise
     })
   }
   const isIsolated = (await detectIsolation()) === 'namespaces'
-  // its apps were taken without a question
+  // Its apps were accepted without approval because they were sandboxed.
   if (existing !== undefined && !isIsolated && !existsSync(unisolatedMark(options.dir)))
     throw new NightshiftError('NS_E_ISOLATION', 'this machine can no longer isolate the apps of this cluster', {
       remedy: '"nightshift doctor" says what bubblewrap lacks; "nightshift cluster down" removes cluster and apps'
     })
   const cluster = await startCluster({ ...options, owned: false }, existing)
   await replaceFile(clusterFile(options.dir), JSON.stringify(cluster, undefined, 2))
-  // not earlier, as nodes of a start that was cut off may still run
+  // Only now, since unsandboxed nodes from an interrupted start may have been running.
   if (isIsolated) await removeFile(unisolatedMark(options.dir))
   return cluster
 }
 
-/** Ends the nodes of a cluster. Its jobs and its ledger stay, and `clusterUp` goes on with them. */
+/** Stops the nodes, keeping jobs and ledger for `clusterUp`. */
 export async function clusterStop({ workers, coordinator }: Cluster): Promise<void> {
   await stopNodes([...workers, coordinator])
 }
 
-/** Ends a cluster and removes all its data. */
+/** Stops a cluster and deletes its data. */
 export async function clusterDown(cluster: Cluster): Promise<void> {
   await clusterStop(cluster)
   await removeClusterFolder(cluster.dir)
 }
 
 /**
- * Options for every node of the local cluster in `dir`: a free port each, no discovery, and a network key. Without the
- * key no other user of this machine reaches the nodes, so they only run this user's apps, and may do so unisolated.
- * That is decided here, once: commands ask their user by it, and a node may find the machine otherwise than they do.
+ * Flags for every node of the local cluster in `dir`: a free port, no discovery and a network key. The key excludes
+ * other local users, so the nodes run only this user's apps and may do so unsandboxed. That is decided once, here:
+ * approval prompts rely on it, and a node's own probe could disagree.
  */
 export async function localNetwork(dir: string): Promise<readonly string[]> {
   await privateFolder(dir)
@@ -152,12 +150,12 @@ export async function localNetwork(dir: string): Promise<readonly string[]> {
   return ['--listen', '/ip4/127.0.0.1/tcp/0', '--no-mdns', '--profile', 'local', ...own]
 }
 
-/** The command and options of its workers. */
+/** Base arguments of a local worker. */
 export const WORKER = ['worker', '--slots', '1']
 
 /**
- * Starts a coordinator and workers as processes. When one does not come up, all are taken down again.
- * @param before the cluster that was in this folder: its data is kept even when the start fails
+ * Starts coordinator and worker processes, and stops them all if one fails to start.
+ * @param before the previous cluster in this directory, whose data is kept on failure
  */
 export async function startCluster(options: ClusterOptions, before?: Cluster): Promise<Cluster> {
   checkSize(options.workers, options.liars + options.slow)
@@ -180,7 +178,7 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
       'coordinator',
       ...own.flatMap(({ peer, dataDir }) => ['--own', peer, '--beside', `${peer}=${dataDir}`])
     ])
-    // not earlier, because the old workers are still of use when the coordinator does not come up
+    // Only now, so that the old workers survive a failed coordinator start.
     if (before !== undefined) await stopNodes(before.workers)
     const peers = [
       ...coordinator.addresses.flatMap(address => ['--peer', address]),
@@ -205,8 +203,8 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
 }
 
 /**
- * The workers of a local cluster are machines of its owner, so their keys are made before the coordinator starts. Where
- * a liar is among them, the owner wants to see how results are checked: then all are strangers.
+ * Creates the workers' identities up front, so that the coordinator can start with them as own workers. With a
+ * malicious worker the point is to exercise verification, so all stay untrusted.
  */
 async function ownMachines(options: ClusterOptions): Promise<readonly Beside[]> {
   if (options.liars > 0) return []
@@ -228,7 +226,7 @@ function folderOf({ first, count }: Crew): string {
   return count === 1 ? `worker-${first}` : `workers-${first}-${first + count - 1}`
 }
 
-/** Workers of a crew share a process, which is stopped once. */
+/** Stops each process once, since pooled workers share one. */
 export async function stopNodes(nodes: readonly NodeProcess[], patienceMs?: number): Promise<void> {
   const processes = new Map(nodes.map(node => [node.pid, node]))
   await waitForAll([...processes.values()].map(async node => await stopNodeProcess(node, patienceMs)))
@@ -237,19 +235,19 @@ export async function stopNodes(nodes: readonly NodeProcess[], patienceMs?: numb
 export const MAX_WORKERS = LIMITS.localWorkers
 
 /**
- * @param special how many of the workers are not simply honest
- * @throws NS_E_USAGE when there are too few or too many workers
+ * @param special number of faulty workers
+ * @throws NS_E_USAGE if the counts are out of range
  */
 export function checkSize(workers: number, special: number): void {
   if (workers >= 1 && workers <= MAX_WORKERS && special <= workers) return
   throw new NightshiftError(
     'NS_E_USAGE',
-    `a cluster of ${workers} workers, ${special} of them liars, slow or hurt, is not possible`,
+    `a cluster of ${workers} workers, ${special} of them faulty, is not possible`,
     { remedy: `choose 1 to ${MAX_WORKERS} workers; those with a fault are among them` }
   )
 }
 
-/** Up to this many workers have a process each. Of more, those alike share processes, to fit on one machine. */
+/** Above this many workers, those with the same behaviour share processes, to fit on one machine. */
 const MOST_PROCESSES = 16
 const LARGEST_CREW = 25
 
@@ -272,13 +270,13 @@ export function crewsOf(size: ClusterSize): readonly Crew[] {
   return crews
 }
 
-/** The honest workers come first, then the slow ones, then the liars. */
+/** Order: honest, slow, malicious. */
 function behaviourOf(index: number, { workers, liars, slow }: ClusterSize): BehaviourName {
   if (index >= workers - liars) return 'liar'
   return index >= workers - liars - slow ? 'slow' : 'honest'
 }
 
-/** What makes a worker behave so. The others are honest, or are hurt from outside. */
+/** In-process faults by behaviour. */
 const FAULTS: Partial<Record<BehaviourName, WorkerFaults>> = {
   liar: { lie: true },
   'on-off': { onOff: 5 },
@@ -287,7 +285,7 @@ const FAULTS: Partial<Record<BehaviourName, WorkerFaults>> = {
   slow: { slowMs: 2000 }
 }
 
-/** The hidden option that makes a worker behave so. */
+/** The hidden flag that enables a behaviour. */
 export function flagsOf(behaviour: BehaviourName): readonly string[] {
   const faults = FAULTS[behaviour]
   return faults === undefined ? [] : ['--faults', JSON.stringify(faults)]

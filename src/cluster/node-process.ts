@@ -22,18 +22,18 @@ export interface NodeProcess {
 }
 
 export interface StartedProcess extends NodeProcess {
-  /** the workers in it, when there are several */
+  /** the workers of a pooled process */
   readonly crew?: readonly NodeProcess[]
 }
 
-/** The message of a process whose nodes are ready. */
+/** IPC message sent once a process's nodes are ready. */
 interface Ready {
   readonly peerId: string
   readonly addresses: string[]
   readonly crew?: readonly Omit<NodeProcess, 'pid'>[]
 }
 
-/** A coordinator reads its whole ledger first. */
+/** Generous, because a coordinator replays its whole ledger at startup. */
 const START_MS = 120_000
 const LOG_TAIL_CHARS = 2000
 
@@ -47,16 +47,16 @@ interface StartOptions {
 }
 
 /**
- * Starts `nightshift <args>` and waits until it is ready. With `owned` the node ends with this process, even when this
- * process is killed; without, it lives on.
- * @throws NS_E_CLUSTER with the end of its log when it does not come up, or NS_E_DISK
+ * Spawns `nightshift <args>` and waits until it is ready. An `owned` node exits with this process, even after SIGKILL;
+ * any other outlives it.
+ * @throws NS_E_CLUSTER with the log tail if it fails to start, or NS_E_DISK
  */
 export async function startNodeProcess(
   args: readonly string[],
   { dataDir, logFile, owned, signal: stop, after }: StartOptions
 ): Promise<StartedProcess> {
   await mkdir(dirname(logFile), { recursive: true })
-  // the node would wait for space, and say so only in its log
+  // Fail here: the node would wait for space and report that only in its log.
   await requireDatabaseSpace(dirname(logFile))
   const log = openSync(logFile, 'a', 0o600)
   const flags = [...(owned ? ['--exit-with-parent'] : []), ...(after === undefined ? [] : ['--wait-for-parent'])]
@@ -98,15 +98,15 @@ export async function startNodeProcess(
   }
 }
 
-/** The end of a node's log, to add to a sentence. */
+/** The tail of a node's log, as a suffix for an error message. */
 export async function logTail(logFile: string): Promise<string> {
   const tail = (await readFile(logFile, 'utf8').catch(() => '')).slice(-LOG_TAIL_CHARS)
   return tail === '' ? '' : `; its log ends with\n${tail}`
 }
 
-/** True while the process is there and works on the node's data folder, or on the one around those of its crew. */
+/** Whether the process exists and its arguments name the node's data directory, or that of its worker pool. */
 export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>): Promise<boolean> {
-  // they may be from a stranger's file: a signal to -1 goes to all processes, and the words of each end with ""
+  // These may come from an untrusted file: pid -1 signals every process, and "" matches every argv.
   if (!(node.pid > 0) || node.dataDir === '') return false
   try {
     process.kill(node.pid, 0)
@@ -114,12 +114,12 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
     return false
   }
   const argv = await wordsOf(node.pid)
-  // nor may such a file name a shell by its first word
+  // Likewise, a forged dataDir must not match an unrelated process by its argv[0].
   if (!argv.includes('--data')) return false
   return argv.includes(node.dataDir) || (argv.includes('--crew') && argv.includes(dirname(node.dataDir)))
 }
 
-/** How a process was called. After a restart of the machine any other may have its number. */
+/** A process's arguments, used to detect pid reuse. */
 async function wordsOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
   if (process.platform === 'linux') return await processWords(pid)
   const list = promisify(execFile)('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
@@ -135,14 +135,14 @@ export async function waitForAll<T>(promises: readonly Promise<T>[]): Promise<re
   return await Promise.all(promises)
 }
 
-/** A node may finish what it does for this long, milliseconds. */
+/** Default grace period for shutdown. */
 const USUAL_PATIENCE_MS = 10_000
-/** Then it is told to hurry, and at last ended by force. Each has this long to end the process. */
+/** Time allowed after each escalation: the second SIGTERM, then SIGKILL. */
 const STOP_MS = 10_000
 
 /**
- * Ends a node in order, or by force when that takes too long. Never touches a process that is not this node.
- * @param patienceMs how long it may finish what it does
+ * Stops a node gracefully, escalating to SIGKILL. Never signals a process that is not this node.
+ * @param graceMs time allowed for draining
  */
 export async function stopNodeProcess(
   node: Pick<NodeProcess, 'pid' | 'dataDir'>,
@@ -157,7 +157,7 @@ export async function stopNodeProcess(
     try {
       process.kill(node.pid, signal)
     } catch {
-      // it has just ended; or it may not be touched, and the last line says so
+      // Already exited, or EPERM, which the final check reports.
     }
     const end = Date.now() + ms
     while (Date.now() < end && (await nodeIsRunning(node))) await delay(20)
@@ -168,18 +168,18 @@ export async function stopNodeProcess(
 
 type Role = 'coordinator' | 'worker'
 
-/** A log that has become larger is set aside at the next start, bytes. */
+/** A larger log is rotated at the next start. */
 const MOST_LOG_BYTES = 10 * 1024 * 1024
-/** A worker may finish its tasks for this long when it is stopped, milliseconds. */
+/** Time allowed for a stopping worker to drain. */
 const PATIENCE_MS = 30_000
 
 const logOf = (dataDir: string): string => join(dataDir, 'node.log')
 
-/** The API of the node that runs on this data folder, however it was started; undefined when none answers. */
+/** The endpoint of the node on this data directory, however it was started. Undefined if none responds. */
 export async function runningNode(role: Role, dataDir: string): Promise<Endpoint | undefined> {
   const endpoint = await readEndpoint(dataDir)
   if (endpoint === undefined) return undefined
-  // what a node that was killed has left does not answer
+  // The endpoint file may be stale after a crash.
   return await new ApiClient(endpoint, role).get('/v1/computing/status').then(
     () => endpoint,
     () => undefined
@@ -187,8 +187,8 @@ export async function runningNode(role: Role, dataDir: string): Promise<Endpoint
 }
 
 /**
- * Starts a node that lives on when this process ends. It reads its settings from its folder.
- * @throws the error that the node ended with
+ * Starts a detached node, configured from its data directory.
+ * @throws the error that the node exited with
  */
 export async function startBackgroundNode(
   role: Role,
@@ -218,8 +218,8 @@ export function lastErrorIn(
 }
 
 /**
- * Ends a node that `startBackgroundNode` started, in order. False when none runs there.
- * @throws NS_E_CLUSTER when the one that runs there was started in another way
+ * Gracefully stops a node started by `startBackgroundNode`. False if none is running.
+ * @throws NS_E_CLUSTER if it was started another way
  */
 export async function stopBackgroundNode(role: Role, dataDir: string): Promise<boolean> {
   const pid =
@@ -235,7 +235,7 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
 
 /** Finds a node by its command line, so also one that hangs or whose files are unreadable. Linux only. */
 async function findBackgroundNode(role: Role, dataDir: string): Promise<number | undefined> {
-  // in another working directory a relative path is another node
+  // A relative path is ambiguous across working directories.
   if (!isAbsolute(dataDir)) return undefined
   const inodeFor = async (pid: number): Promise<string> =>
     await stat(`/proc/${pid}/root${dataDir}`).then(
@@ -245,7 +245,7 @@ async function findBackgroundNode(role: Role, dataDir: string): Promise<number |
   for (const pid of await processesOf([Number(process.getuid?.())])) {
     const [, program = '', command, ...args] = await processWords(pid)
     const isNode = program.endsWith('/cli/main.js') && command === role && args[args.indexOf('--data') + 1] === dataDir
-    // and so is the same path in a container
+    // Compare inodes: the same path inside a container is a different node.
     if (isNode && (await inodeFor(pid)) === (await inodeFor(process.pid))) return pid
   }
   return undefined

@@ -45,7 +45,7 @@ export function machineAwayText({ name, peer, own, since }: AwayMachine, now: nu
   return `${who}${own ? ', yours' : ''}, for ${formatDuration(now - since)}`
 }
 
-/** Says why a node is not connected to a peer that it was told to connect to. */
+/** Explains why a configured peer is not connected. */
 export function unreachedText({ addresses, why, since }: UnreachedPeer, now: number): string {
   return `not connected to ${addresses.join(' or ')}, for ${formatDuration(now - since)}: ${why}`
 }

@@ -21,7 +21,7 @@ import { privateFolder } from '../fs/private-folder.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
 
-/** What this machine is among those of its owner: the first one, with the coordinator, or one that joined another. */
+/** This machine's role in its owner's cluster: it hosts the coordinator, or has joined one. */
 type MachinePlace = { readonly kind: 'first' } | { readonly kind: 'joined'; readonly coordinator: string }
 
 /** Undefined before the first `up` or `join`. */
@@ -35,9 +35,8 @@ export async function placeHere(): Promise<MachinePlace | undefined> {
 }
 
 /**
- * Starts the coordinator and the worker of this machine, unless they run. The worker joins as every other machine does;
- * and each of the two finds the other's content in its folder.
- * If either fails, neither is left running, except one that ran before.
+ * Starts the local coordinator and worker unless they are running. The worker joins like any other, and the two read
+ * each other's blobs from disk. On failure, stops whatever this call started.
  */
 export async function startFirstMachine(name?: string, signal?: AbortSignal): Promise<void> {
   const [coordinatorDir, workerDir] = [dataFolder('coordinator'), dataFolder('worker')]
@@ -61,10 +60,10 @@ export async function startFirstMachine(name?: string, signal?: AbortSignal): Pr
 }
 
 async function configureCoordinator(coordinatorDir: string, workerDir: string): Promise<void> {
-  // one that served others before stays open to them
+  // An existing open coordinator stays open.
   const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
   const key = networkKeyFile(coordinatorDir)
-  // a first start that failed, as on a full disk, has left one
+  // A failed first start, e.g. on a full disk, may have left a key.
   if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
   await writeOwnCluster(coordinatorDir, {
     ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
@@ -77,7 +76,7 @@ async function joinLocalCoordinator(starting: Promise<unknown> | undefined, name
   await Promise.all([starting, before === undefined && preloadJoining()])
   const coordinatorDir = dataFolder('coordinator')
   const address = `/ip4/127.0.0.1/tcp/${(await readFile(join(coordinatorDir, 'port'), 'utf8')).trim()}`
-  // it has joined at an earlier start, and the coordinator remembers that
+  // Skip the join if an earlier start completed it.
   const { peerId } = await loadIdentity(coordinatorDir)
   if (name === undefined && before?.coordinator?.addresses[0] === `${address}/p2p/${peerId}`) return
   await enter({ ...readJoinCode((await newJoinCode()).code), addresses: [address] }, name, coordinatorDir)
@@ -107,20 +106,22 @@ export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
   await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })
 }
 
-/** A code with which other machines join the coordinator of this one. */
+/** Creates a join code for the local coordinator. */
 export async function newJoinCode(lifeMs?: number): Promise<{ readonly code: string; readonly endsAt: number }> {
   const endpoint = await runningNode('coordinator', dataFolder('coordinator'))
   if (endpoint === undefined)
-    throw new NightshiftError('NS_E_NO_COORDINATOR', 'no coordinator runs on this machine, so that none can join it', {
-      remedy: '"nightshift up" starts one; on a machine that joined another, ask that one for a code'
-    })
+    throw new NightshiftError(
+      'NS_E_NO_COORDINATOR',
+      'no coordinator runs on this machine, so there is nothing to join',
+      { remedy: '"nightshift up" starts one; on a machine that joined another, ask that one for a code' }
+    )
   return await new ApiClient(endpoint).post('/v1/computing/join-codes', { lifeMs })
 }
 
 /**
- * Has the worker of this machine join a coordinator, and writes all that it must know into its folder.
- * @param name what this machine is called; default its host name, or what it was called before
- * @param besides data folder of the coordinator, where it is on this machine
+ * Joins the local worker to a coordinator and saves the configuration in its data directory.
+ * @param name machine name; defaults to the previous name or the hostname
+ * @param coordinatorDataDir set if the coordinator is on this machine
  */
 async function enter(code: JoinCode, name?: string, besides?: string): Promise<Joined> {
   const workerDir = dataFolder('worker')
@@ -146,7 +147,7 @@ async function enter(code: JoinCode, name?: string, besides?: string): Promise<J
     beside: besides === undefined ? undefined : { peer: joined.peer, dataDir: besides }
   })
   await changeRules(workerDir, settings => ({
-    // all of the machine is there for its owner's jobs, as far as the owner has not said otherwise
+    // The owner's jobs get the whole machine unless the settings say otherwise.
     profile: 'always',
     ...settings,
     coordinators: { ...settings.coordinators, allow: [joined.peer] }
@@ -162,8 +163,8 @@ async function changeRules(workerDir: string, change: (settings: OwnerSettings) 
 }
 
 /**
- * Joins the coordinator that a code comes from. What the worker needs from then on is in its folder; it is not started.
- * @throws NS_E_JOIN when the code is not taken, or when this machine belongs to another coordinator
+ * Joins the coordinator that issued a code. Configures the worker but does not start it.
+ * @throws NS_E_JOIN if the code is rejected or this machine belongs to another coordinator
  */
 export async function joinWith(text: string, name?: string): Promise<Joined> {
   const code = readJoinCode(text)
@@ -172,7 +173,7 @@ export async function joinWith(text: string, name?: string): Promise<Joined> {
   if (before?.beside !== undefined)
     throw new NightshiftError('NS_E_JOIN', 'this machine has a coordinator of its own, from "nightshift up"', {
       remedy:
-        '"nightshift down --leave" ends it and keeps its jobs; then join again. ' +
+        '"nightshift down --leave" stops it and keeps its jobs; then join again. ' +
         `But if another machine uses ${machineRoot()} too, set NIGHTSHIFT_DATA to a directory for this one instead`
     })
   const isSame = before?.coordinator?.addresses.some(known =>
@@ -182,11 +183,11 @@ export async function joinWith(text: string, name?: string): Promise<Joined> {
     throw new NightshiftError(
       'NS_E_JOIN',
       `this machine belongs to ${before.coordinator?.name ?? 'another one'} already`,
-      { remedy: '"nightshift down --leave" takes it out there; then join again' }
+      { remedy: '"nightshift down --leave" detaches it; then join again' }
     )
   if (before === undefined && (await runningNode('worker', workerDir)) !== undefined)
     throw new NightshiftError('NS_E_JOIN', 'this machine works for others already: a worker runs on it', {
-      remedy: 'end it first, in its terminal or with "nightshift service uninstall worker"'
+      remedy: 'stop it first, in its terminal or with "nightshift service uninstall worker"'
     })
   await stopBackgroundNode('worker', workerDir)
   await privateFolder(workerDir)
@@ -199,7 +200,7 @@ export async function startWorkerHere(): Promise<void> {
   if ((await runningNode('worker', workerDir)) === undefined) await startBackgroundNode('worker', workerDir)
 }
 
-/** The worker does not belong to its coordinator any more. What joining lent is not for those it works for next. */
+/** Detaches the worker and reverts the settings that joining relaxed, so later coordinators do not inherit them. */
 export async function leaveCluster(): Promise<void> {
   const workerDir = dataFolder('worker')
   const { coordinator, before } = (await readOwnCluster(workerDir)) ?? {}
@@ -220,7 +221,7 @@ export async function leaveCluster(): Promise<void> {
 const CONNECT_MS = 15_000
 const LOOK_MS = 30
 
-/** What the worker of this machine does, as soon as it is known to its coordinator; else after a while. */
+/** The local worker's status, once a coordinator has admitted it or the wait times out. */
 export async function workerHere(): Promise<ServedWorkerStatus | undefined> {
   const endpoint = await readEndpoint(dataFolder('worker'))
   if (endpoint === undefined) return undefined

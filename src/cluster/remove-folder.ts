@@ -8,15 +8,15 @@ import { deadline } from '../util/deadline.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import { stopNodeProcess } from './node-process.ts'
 
-/** They end soon: their work is not needed. */
+/** Short, because the nodes' work is discarded. */
 const PATIENCE_MS = 500
 const ENGINE_MS = 30_000
 const TRIES = 10
 const RETRY_MS = 500
 
 /**
- * Removes the folder of a cluster, and what its nodes left when they were killed: processes and containers.
- * @throws NS_E_DISK when something of it stays
+ * Removes a cluster's directory, along with orphaned processes and containers.
+ * @throws NS_E_DISK if it cannot be removed
  */
 export async function removeClusterFolder(dir: string): Promise<void> {
   for (const node of await nodesBelow(dir)) await stopNodeProcess(node, PATIENCE_MS)
@@ -35,9 +35,7 @@ export async function removeClusterFolder(dir: string): Promise<void> {
   })
 }
 
-/**
- * Processes that work on a data folder below this one. Elsewhere than on Linux they end with the process they serve.
- */
+/** Processes whose data directory is under `dir`. Linux only; elsewhere nodes exit with their parent. */
 async function nodesBelow(dir: string): Promise<readonly { readonly pid: number; readonly dataDir: string }[]> {
   const found = await Promise.all(
     (await processesOf([Number(process.getuid?.())])).map(async pid => {
@@ -49,7 +47,7 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
   return found.flat()
 }
 
-/** Removes the containers of nodes that were killed. Returns what went wrong. */
+/** Removes orphaned containers. Returns the error message on failure. */
 async function removeContainers(dir: string): Promise<string | undefined> {
   const names = await readdir(dir).catch((): string[] => [])
   if (!names.some(name => existsSync(join(dir, name, 'containers')))) return undefined

@@ -10,13 +10,13 @@ import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
 import { removeClusterFolder } from './remove-folder.ts'
 
 export interface ThrowAwayCluster {
-  /** throws NS_E_CLUSTER, with the end of its log, when the coordinator has ended: it will not be started again */
+  /** throws NS_E_CLUSTER with the log tail if the coordinator has exited; it is never restarted */
   readonly connect: () => Promise<Nightshift>
-  /** ends all nodes and removes all they left; throws when something stays */
+  /** stops all nodes and deletes their data; throws if cleanup is incomplete */
   readonly close: () => Promise<void>
 }
 
-/** The nodes of a cluster that is needed no more may finish what they do for this long, milliseconds. */
+/** Shutdown grace period. */
 const PATIENCE_MS = 500
 
 /** One worker with several slots, in the coordinator's process: the fastest start. */
@@ -37,7 +37,7 @@ interface WorkersOptions {
 /** The limit of a worker's `--slots`. */
 const MAX_SLOTS = 256
 
-/** Starts a cluster that ends with this process, in a folder of its own that `close` removes. */
+/** Starts a cluster that exits with this process, in a temporary directory that `close` removes. */
 export async function throwAwayCluster(options: StandaloneOptions | WorkersOptions): Promise<ThrowAwayCluster> {
   const dir = await throwAwayFolder()
   const { coordinator, workers } =
@@ -58,7 +58,7 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
   return {
     connect,
     close: async () => {
-      // what cannot be stopped in order is ended below
+      // Nodes that fail to stop are killed by the cleanup below.
       await stopNodes([...workers, coordinator], PATIENCE_MS).catch(() => undefined)
       await removeClusterFolder(dir)
     }
@@ -83,13 +83,13 @@ async function startStandalone(dir: string, { slots, containers = true, signal }
 }
 
 /**
- * Makes a folder for this process, among those of this user: no other user can put something in its way. When this
- * process is killed, the next call of any process removes it.
+ * Creates a per-process directory under a private parent, out of other users' reach. If this process is killed, the
+ * next call from any process removes it.
  */
 export async function throwAwayFolder(): Promise<string> {
   const parent = throwAwayClusters()
   await privateFolder(parent)
-  // what cannot be removed now is no reason not to start; the next start tries again
+  // Best effort; the next start retries.
   for (const name of await leftFolders(parent)) await removeClusterFolder(join(parent, name)).catch(() => undefined)
   return await processFolder(parent)
 }

@@ -10,14 +10,14 @@ import { resolveOutput } from '../../fs/ownership.ts'
 
 export function define(key: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(key, spec, description))
-  command('create <name>', 'make an API key for a program, or for another machine; it is shown only once')
-    .option('--user <id>', 'whose key it is; default yours')
-    .option('--expires <time>', 'when it ends, like 90d; default never', someTime)
+  command('create <name>', 'create an API key; it is shown only once')
+    .option('--user <id>', 'owner of the key; default: you')
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
     .action(run(create))
-  command('list', 'your API keys; for an administrator those of all users').action(run(list))
-  command('revoke <id>', 'end an API key at once').action(run(revoke))
-  addCommand(key, 'network', 'make the key of a new private network')
-    .requiredOption('--out <file>', 'where to write it')
+  command('list', 'list your API keys, or all keys for an administrator').action(run(list))
+  command('revoke <id>', 'revoke an API key').action(run(revoke))
+  addCommand(key, 'network', 'generate the pre-shared key of a private network')
+    .requiredOption('--out <file>', 'output file')
     .action(run(makeNetworkKey))
 }
 
@@ -27,7 +27,7 @@ interface CreateCommand extends CommandOptions {
   readonly expires?: number
 }
 
-/** Other programs rely on the fields of the JSON. */
+/** The JSON fields are a stable interface. */
 async function create(name: string, { data, output, user, expires }: CreateCommand): Promise<void> {
   const client = await findCoordinator(data)
   const { id, apiKey } = await client.post<{ readonly id: string; readonly apiKey: string }>('/v1/auth/api_key', {
@@ -39,9 +39,9 @@ async function create(name: string, { data, output, user, expires }: CreateComma
     output,
     { id, key: apiKey, url: client.url },
     apiKey,
-    `  keep it now, it is not shown again; "nightshift key revoke ${id}" ends it`,
-    // other users of a machine see the words of a program, and echo is none
-    `  use it so: echo "Authorization: KEY" | curl -H @- ${client.url}/v1/computing/jobs`
+    `  save it now, it is not shown again; "nightshift key revoke ${id}" revokes it`,
+    // Process arguments are visible to other local users; echo is a shell builtin.
+    `  usage: echo "Authorization: KEY" | curl -H @- ${client.url}/v1/computing/jobs`
   )
 }
 
@@ -59,12 +59,12 @@ async function list({ data, output }: CommandOptions): Promise<void> {
 
 function endText({ revoked, expiresAt }: KeyView): string {
   if (revoked) return 'revoked'
-  return expiresAt !== null && Date.parse(expiresAt) <= Date.now() ? 'has ended' : timeText(expiresAt, 'never')
+  return expiresAt !== null && Date.parse(expiresAt) <= Date.now() ? 'expired' : timeText(expiresAt, 'never')
 }
 
 async function revoke(id: string, { data, output }: CommandOptions): Promise<void> {
   await (await findCoordinator(data)).post(`/v1/auth/api_keys/${encodeURIComponent(id)}/revoke`)
-  printResult(output, { revoked: id }, `the key ${id} works no more`)
+  printResult(output, { revoked: id }, `the key ${id} is revoked`)
 }
 
 async function makeNetworkKey({ out, output }: CommandOptions & { readonly out: string }): Promise<void> {

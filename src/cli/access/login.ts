@@ -13,7 +13,7 @@ import { type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
 import { promptLine } from '../prompt.ts'
 
-/** The port of a coordinator's API when an address names none. */
+/** Default port of the coordinator API. */
 const USUAL_PORT = 4800
 
 export function define(command: Command, run: Run): void {
@@ -23,8 +23,8 @@ export function define(command: Command, run: Run): void {
     withOutput(
       command.argument(isAuth ? '[address]' : '<address>', 'such as nights.example.org or https://192.0.2.7:4800')
     )
-      .option('--ca <file>', 'certificate of the coordinator, where no known authority has signed it')
-      .option('--key-file <file>', 'read the API key from this file; default: it is asked for, or read from stdin')
+      .option('--ca <file>', 'CA certificate to trust, for a self-signed coordinator')
+      .option('--key-file <file>', 'read the API key from this file; default: prompt or stdin')
       .action(run(isAuth ? auth : login))
 }
 
@@ -58,13 +58,13 @@ async function currentUser(client: ApiClient): Promise<string> {
   return (await client.get<{ readonly user: { readonly id: string } }>('/v1/auth/user')).user.id
 }
 
-/** `nightshift login`: from now on commands go to a coordinator on another machine. */
+/** `nightshift login`: stores the URL and key of a remote coordinator for later commands. */
 async function login(address: string, { output, ca: caFile, keyFile }: LoginCommand): Promise<void> {
   const asked = urlOf(address)
   const ca = caFile === undefined ? undefined : await givenText(caFile)
   const token = (await readSecret(`API key for ${asked}`, keyFile)).trim()
   if (!/^[\w-]{1,256}$/.test(token))
-    throw new NightshiftError('NS_E_USAGE', 'this is no API key', {
+    throw new NightshiftError('NS_E_USAGE', 'invalid API key format', {
       remedy: 'a key has letters and digits only; "nightshift key create NAME" on the coordinator\'s machine makes one'
     })
   const client = await connect({ url: asked, key: token, ca })
@@ -83,7 +83,7 @@ async function login(address: string, { output, ca: caFile, keyFile }: LoginComm
 
 const THIS_MACHINE = /^(localhost|127\.[\d.]+|\[::1\])(:|$)/
 
-/** A key must not travel in clear text, so plain HTTP works only on this machine, where it is the usual way. */
+/** Plain HTTP would expose the key, so it is allowed only on loopback, where it is the default. */
 function urlOf(address: string): string {
   const scheme = THIS_MACHINE.test(address) ? 'http' : 'https'
   const full = address.includes('://')
@@ -91,7 +91,7 @@ function urlOf(address: string): string {
     : `${scheme}://${/:\d+$/.test(address) ? address : `${address}:${USUAL_PORT}`}`
   const url = URL.canParse(full) ? new URL(full) : undefined
   if (url === undefined || !['http:', 'https:'].includes(url.protocol))
-    throw new NightshiftError('NS_E_USAGE', `"${address}" is no address of a coordinator's API`, {
+    throw new NightshiftError('NS_E_USAGE', `"${address}" is not a valid coordinator URL`, {
       remedy: 'write it like https://nights.example.org:4800'
     })
   if (url.protocol === 'http:' && !THIS_MACHINE.test(url.hostname))

@@ -16,19 +16,19 @@ const TYPED_KEYS = ['accessKey', 'secretKeyFile', 'sessionTokenFile']
 
 export function define(secret: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(secret, spec, description))
-  const type = (): Option => new Option('--type <type>', 'the service it is for').choices(SECRET_TYPES)
-  command('set <id>', 'store keys for a place where your data is; the secret key is asked for, or read from stdin')
+  const type = (): Option => new Option('--type <type>', 'storage provider').choices(SECRET_TYPES)
+  command('set <id>', 'store credentials for a data source; reads the secret key from a prompt or stdin')
     .addOption(type().default('aws'))
-    .option('--access-key <key>', 'the part that is no secret: access key, account or user name', '')
+    .option('--access-key <key>', 'access key id, account or user name', '')
     .option('--secret-key-file <file>', 'read the secret key from this file')
     .option('--session-token-file <file>', 'read the session token of temporary AWS keys from this file')
     .addOption(new Option('--profile <name>', 'import the keys and region of this AWS profile').conflicts(TYPED_KEYS))
     .addOption(new Option('--from-env', 'import them from the AWS_ variables').conflicts([...TYPED_KEYS, 'profile']))
-    .option('--param <name=value>', 'endpoint or region of another service that speaks S3, repeatable', repeatable)
-    .option('--expires <time>', 'when it ends, like 90d; default never', someTime)
+    .option('--param <name=value>', 'endpoint or region of an S3-compatible service, repeatable', repeatable)
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
     .action(run(set))
-  command('list', 'your secrets, without their secret keys').action(run(list))
-  command('delete <id>', 'delete one').addOption(type()).action(run(remove))
+  command('list', 'list your secrets, without their values').action(run(list))
+  command('delete <id>', 'delete a secret').addOption(type()).action(run(remove))
 }
 
 interface SetCommand extends CommandOptions {

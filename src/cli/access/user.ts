@@ -9,25 +9,22 @@ import { TERMINAL } from '../terminal.ts'
 
 export function define(user: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(user, spec, description))
-  const role = (): Option => new Option('--role <role>', 'what they may do').choices(['member', 'admin'])
-  command('add <id>', 'let somebody use this coordinator; "nightshift key create NAME --user ID" gives them a key')
-    .option('--name <text>', 'what they are called')
-    .option('--email <address>', 'how to reach them')
+  const role = (): Option => new Option('--role <role>', 'user role').choices(['member', 'admin'])
+  command('add <id>', 'add a user; create their key with "nightshift key create NAME --user ID"')
+    .option('--name <text>', 'display name')
+    .option('--email <address>', 'email address')
     .addOption(role().default('member'))
-    .option('--monthly-limit <byc>', 'most that their jobs may cost in a month; default no limit', monthlyLimit)
-    .option(
-      '--allow-process-isolation',
-      'add them without a question to a local cluster that cannot isolate their apps'
-    )
+    .option('--monthly-limit <byc>', 'monthly spending limit; default: none', monthlyLimit)
+    .option('--allow-process-isolation', 'skip the confirmation on a local cluster that cannot sandbox their apps')
     .action(run(addUser))
-  command('list', 'all users, and what their jobs have cost').action(run(list))
-  command('change <id>', 'change a user; what you do not name stays')
-    .option('--name <text>', 'what they are called')
-    .option('--email <address>', 'how to reach them')
+  command('list', 'list users and their spending').action(run(list))
+  command('change <id>', 'update a user; omitted fields are unchanged')
+    .option('--name <text>', 'display name')
+    .option('--email <address>', 'email address')
     .addOption(role())
-    .option('--monthly-limit <byc|none>', 'most that their jobs may cost in a month', monthlyLimit)
-    .option('--disable', 'their keys work no more; their jobs go on')
-    .option('--enable', 'their keys work again')
+    .option('--monthly-limit <byc|none>', 'monthly spending limit', monthlyLimit)
+    .option('--disable', 'disable their keys; running jobs continue')
+    .option('--enable', 're-enable their keys')
     .action(run(change))
 }
 

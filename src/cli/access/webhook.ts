@@ -7,15 +7,15 @@ import { type CommandOptions, printResult, printRows } from '../output.ts'
 export function define(webhook: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
     withCoordinator(addCommand(webhook, spec, description))
-  command('add <url>', 'have an address told of your jobs; the secret that signs its messages is shown only once')
+  command('add <url>', 'send job events to a URL; the signing secret is shown only once')
     .option(
       '--event <name>',
       'job.running, job.stalled, job.completed, job.failed or job.aborted, repeatable; default the last three',
       repeatable
     )
     .action(run(create))
-  command('list', 'your webhooks, and why the last message did not arrive').action(run(list))
-  command('test <id>', 'send a message now, and see whether it arrives').action(run(test))
+  command('list', 'list your webhooks with their last delivery error').action(run(list))
+  command('test <id>', 'send a test event').action(run(test))
   command('remove <id>', 'remove a webhook').action(run(remove))
 }
 
@@ -29,7 +29,7 @@ async function create(url: string, command: CommandOptions & { readonly event?: 
   printResult(
     output,
     { id: webhook.id, secret },
-    `${webhook.id} tells ${webhook.url} of ${webhook.events.join(', ')}`,
+    `${webhook.id} notifies ${webhook.url} of ${webhook.events.join(', ')}`,
     `  its messages are signed with this secret, which is not shown again: ${secret}`,
     `  try it: nightshift webhook test ${webhook.id}`
   )

@@ -28,7 +28,7 @@ export interface TestCommand extends TestSource {
   readonly output: Format
 }
 
-/** Longest run of a block that no job limits. */
+/** Default timeout when no job supplies one. */
 const TIMEOUT_MS = 300_000
 
 /** `nightshift app test`: runs a block in the sandbox that workers use, and shows its logs and files. */

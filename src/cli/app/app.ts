@@ -41,19 +41,19 @@ const ENGINE_TYPES = ['partitioner', 'assembler'] as const
 export function define(group: Command, run: Run): void {
   const noun = group.name() as Noun
   const isApp = noun === 'app'
-  const create = addCommand(group, 'new <dir>', `make ${isApp ? 'an app' : 'an engine'} that runs as it is`)
+  const create = addCommand(group, 'new <dir>', `scaffold a runnable ${isApp ? 'app' : 'engine'}`)
     .addOption(
-      new Option('--platform <platform>', 'what it runs on')
+      new Option('--platform <platform>', 'execution platform')
         .choices(['python-wasm', 'docker', 'host'])
         .default('python-wasm')
     )
     .action(run(async (dir: string, command: NewCommand) => createBlock(noun, dir, command)))
   if (isApp)
     create
-      .option('--like <example>', 'begin with the app of an example; see "nightshift example list"')
-      .option('--requirements <file>', 'Python packages that it needs; they become a container image')
+      .option('--like <example>', 'start from an example; see "nightshift example list"')
+      .option('--requirements <file>', 'Python requirements to build into a container image')
   else {
-    addCommand(group, 'install', 'bring the packages that some built-in engines need')
+    addCommand(group, 'install', 'install optional dependencies of the built-in engines')
       .addArgument(
         new Argument('<part>', 'tables: DuckDB; images: sharp; languages: Whisper').choices([
           'tables',
@@ -62,30 +62,26 @@ export function define(group: Command, run: Run): void {
         ])
       )
       .action(run(async (part: EnginePart, command: CommandOptions) => install(part, command)))
-    create.addOption(new Option('--type <type>', 'which kind; default: ask').choices(ENGINE_TYPES))
+    create.addOption(new Option('--type <type>', 'engine type; default: prompt').choices(ENGINE_TYPES))
   }
-  addCommand(group, 'validate <dir>', 'check a folder without running it').action(
+  addCommand(group, 'validate <dir>', 'validate a directory without running it').action(
     run(async (dir: string, command: CommandOptions) => validate(noun, dir, command))
   )
   const tested = isApp ? 'test <dir>' : 'test <dir|name>'
-  const test = withCoordinator(addCommand(group, tested, 'run it here, in the sandbox, with logs and results'))
+  const test = withCoordinator(addCommand(group, tested, 'run it locally in the sandbox and show logs and results'))
     .option(
       '--input <file|dir|->',
       isApp ? 'the chunk; default its example/data.bin, if it has one' : 'the input files'
     )
-    .option('--repeat <n>', 'run it so many times and see whether the results agree', wholeIn(1, 100), 1)
+    .option('--repeat <n>', 'run N times and check that the results agree', wholeIn(1, 100), 1)
     .option('--param <key=value>', 'a parameter, repeatable', repeatable)
-    .option('--out <dir>', 'keep what it writes')
-    .option('--allow-wasm', 'a block on a stock python image may run in python-wasm')
+    .option('--out <dir>', 'save the output to this directory')
+    .option('--allow-wasm', 'allow python-wasm for a block on a stock python image')
     .option(...ALLOW_PROCESS_ISOLATION)
-    .option('--timeout <s>', 'longest run; default 300, or what the job of --chunk allows', anyNumber)
-    .option(
-      '--memory <mib>',
-      'memory it may use; default 512, or what its manifest asks for if that is more',
-      anyNumber
-    )
-  if (isApp) test.option('--chunk <job/n>', 'run it on this chunk of a job, with all that a worker is given')
-  // loaded here because it brings all sandboxes with it
+    .option('--timeout <s>', 'timeout; default: 300, or the task timeout of the --chunk job', anyNumber)
+    .option('--memory <mib>', 'memory limit; default: 512, or the manifest minimum if higher', anyNumber)
+  if (isApp) test.option('--chunk <job/n>', 'replay this chunk of a job, with the same input and parameters')
+  // Imported lazily, because it loads every sandbox.
   test.action(
     run(async (dir: string, command: TestCommand) =>
       !isApp && builtinEngines.get(dir).length > 0 && !(await namesFolder(TERMINAL, dir))
@@ -95,13 +91,13 @@ export function define(group: Command, run: Run): void {
   )
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(group, spec, description))
   const pushed = command('push <dir>', 'register it under name@version')
-    .option('--force', 'replace what was pushed under the same version')
-    .option('--hidden', 'send its hidden files to machines of others too')
+    .option('--force', 'overwrite an existing version')
+    .option('--hidden', 'also send hidden files to untrusted workers')
     .action(run(async (dir: string, given: CommandOptions & PushOptions) => push(noun, dir, given)))
-  if (isApp) pushed.option('--no-self-test', 'do not run its example three times to see whether the results agree')
-  command('list', `all ${noun}s that jobs can name`).action(run(async (given: CommandOptions) => list(noun, given)))
-  command('get <tag>', 'one of them').action(run(async (tag: string, given: CommandOptions) => get(noun, tag, given)))
-  command('status <tag>', 'whether it is active').action(
+  if (isApp) pushed.option('--no-self-test', 'skip the determinism check (three runs of its example)')
+  command('list', `list available ${noun}s`).action(run(async (given: CommandOptions) => list(noun, given)))
+  command('get <tag>', 'show details').action(run(async (tag: string, given: CommandOptions) => get(noun, tag, given)))
+  command('status <tag>', 'show whether it is active').action(
     run(async (tag: string, given: CommandOptions) => showStatus(noun, tag, given))
   )
   command('pull <tag>', 'download it into a new directory')
@@ -116,17 +112,17 @@ export function define(group: Command, run: Run): void {
         printResult(output, { tag, ...change }, `${tag} ${outcome}`)
       })
     )
-  command('delete <tag>', 'delete it; jobs that have begun keep it').action(
+  command('delete <tag>', 'delete it; running jobs are unaffected').action(
     run(async (tag: string, given: CommandOptions) => remove(noun, tag, given))
   )
 }
 
-/** What can be changed of a registered block, and what is said then. */
+/** State changes of a registered block, with their confirmation messages. */
 const CHANGES: readonly (readonly [verb: string, description: string, change: object, outcome: string])[] = [
   ['activate', 'let jobs use it', { active: true }, 'is active'],
-  ['deactivate', 'keep jobs from using it', { active: false }, 'is inactive'],
-  ['publish', 'let all users of the coordinator use it', { isPublic: true }, 'is there for all users'],
-  ['unpublish', 'keep it for yourself again', { isPublic: false }, 'is yours alone']
+  ['deactivate', 'prevent jobs from using it', { active: false }, 'is inactive'],
+  ['publish', 'let all users of the coordinator use it', { isPublic: true }, 'is public'],
+  ['unpublish', 'make it private again', { isPublic: false }, 'is private']
 ]
 
 interface NewCommand extends CommandOptions {
@@ -162,7 +158,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
   )
 }
 
-/** Longest time for packages to come, milliseconds. */
+/** Timeout for installing packages. */
 const INSTALL_MS = 15 * 60_000
 
 async function install(part: EnginePart, command: CommandOptions): Promise<void> {
@@ -255,7 +251,7 @@ async function list(noun: Noun, command: CommandOptions): Promise<void> {
       active: true,
       description: summary
     }))
-  // the built-in ones are known without a coordinator
+  // Built-in engines are listed even without a coordinator.
   const own =
     (await ifItRuns(findCoordinator(command.data).then(async ({ blocks }) => await blocks.list('engines')))) ?? []
   const rows = [...engines, ...own.map(block => ({ ...block, data: 'pushed' as const }))]

@@ -6,10 +6,9 @@ import type { TestCommand } from './app-test.ts'
 import { TERMINAL } from '../terminal.ts'
 import { partitionLocally } from '../../sdk/local/partition.ts'
 
-/** Chunks that are listed one by one. */
 const MOST_LISTED = 20
 
-/** `nightshift engine test NAME`: cuts files with a built-in partitioner, as a coordinator would. */
+/** `nightshift engine test NAME`: runs a built-in partitioner locally. */
 export async function testPartitioner(name: string, command: TestCommand): Promise<number> {
   const { out } = command
   const { chunks, warnings } = await partitionLocally(TERMINAL, name, command, untilInterrupted())

@@ -17,28 +17,28 @@ import { fileBytes } from '../../fs/read-file.ts'
 import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
 
 interface RunOptions extends CommandOptions {
-  /** data of the user instead of its own */
+  /** user input that replaces the sample data */
   readonly input?: string
-  /** folder for the result */
+  /** output directory */
   readonly out: string
-  /** a cluster that lasts longer than this run */
+  /** a cluster that outlives this run */
   readonly cluster?: ThrowAwayCluster
 }
 
 export interface CheckedRun {
   readonly exitCode: number
   readonly ranMs: number
-  /** undefined where there is no result, or one of the user's own data */
+  /** undefined without a result, or with user input */
   readonly verdict?: ExampleVerdict
   /** why there is no result */
   readonly error?: JobError
 }
 
 export const WORKERS = 2
-/** seconds that its job may wait for a worker that can run it */
+/** Placement timeout in seconds. */
 const PLACEMENT_S = 60
 
-/** Gets what an example needs, runs it, and checks its result. */
+/** Installs an example's dependencies, runs it and checks the result. */
 export async function runAndCheck(example: Example, options: RunOptions): Promise<CheckedRun> {
   const leaving = new Leaving()
   let dir = example.dir
@@ -72,7 +72,7 @@ export async function runAndCheck(example: Example, options: RunOptions): Promis
   return { ...ran, verdict }
 }
 
-/** Runs the example, as often as it says; each job after the first finds results of the one before in its folder. */
+/** Runs every round of the example, copying the `carry` outputs into the next round's app directory. */
 async function runRounds(example: Example, dir: string, options: RunOptions): Promise<JobEnd> {
   const { rounds: { count, carry } = { count: 1, carry: {} }, chosen } = example
   const inputs = join(dir, 'input')
@@ -111,7 +111,7 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
         out: options.out,
         output: options.output,
         placementTimeout: PLACEMENT_S,
-        // the result of the user's own data is printed like that of any other job
+        // With user input, the final result is printed as for any job.
         isStep: options.input === undefined || round < count
       })
       if (end.exitCode !== EXIT.done || round === count) return end

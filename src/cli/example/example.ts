@@ -30,11 +30,14 @@ import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
 import { TERMINAL } from '../terminal.ts'
 
 export function define(example: Command, run: Run): void {
-  addCommand(example, 'list', 'all examples, and whether what they need is here').action(run(list))
-  withCoordinator(addCommand(example, 'run <name>', 'get what it needs, run it here, check the result and show it'))
-    .option('--input <dir|file>', 'run it on data of yours instead of its own; then there is nothing to check')
-    .option('--out <dir>', 'where the result goes; default example-NAME')
-    .addHelpText('after', '\nOf an example with cases, such as cutting, NAME runs all of them, and NAME/CASE one.')
+  addCommand(example, 'list', 'list examples and whether their dependencies are installed').action(run(list))
+  withCoordinator(addCommand(example, 'run <name>', 'install dependencies, run the example and check its result'))
+    .option('--input <dir|file>', 'use your own input; skips the result check')
+    .option('--out <dir>', 'output directory; default: example-NAME')
+    .addHelpText(
+      'after',
+      '\nFor an example with several cases, such as cutting, NAME runs all of them, and NAME/CASE one.'
+    )
     .action(run(runExample))
 }
 
@@ -61,7 +64,7 @@ interface RunCommand extends CommandOptions {
   readonly out?: string
 }
 
-/** Ends with 0 only if the result was checked and is right, or is that of the user's own data. */
+/** Exits with 0 only if the result passes its checks, or the run succeeded on user input. */
 async function runExample(name: string, command: RunCommand): Promise<number> {
   const example = await findExample(name)
   if (example.cases !== undefined && example.chosen === undefined) return await runCases(example, command)
@@ -79,12 +82,15 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
     await showVerdict(verdict, out)
     print(
       `${isRight(verdict) ? 'the result is right' : 'the result is WRONG'}; ` +
-        `it took ${formatDuration(ranMs)} and lies in ${out}`
+        `it took ${formatDuration(ranMs)} and is saved in ${out}`
     )
   }
   if (!isRight(verdict))
     return printError(
-      new NightshiftError('NS_E_RESULT_WRONG', `${name} ran, but not so: ${wrong.map(({ what }) => what).join('; ')}`)
+      new NightshiftError(
+        'NS_E_RESULT_WRONG',
+        `${name} failed these checks: ${wrong.map(({ what }) => what).join('; ')}`
+      )
     )
   if (example.chosen === undefined) say(`make an app of your own from it: nightshift app new my-${name} --like ${name}`)
   else say(`the same with your app and data: nightshift job run --app APP --input DATA${enginesOf(example.chosen)}`)
@@ -92,8 +98,8 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
 }
 
 /**
- * Makes a folder that the user did not name.
- * @throws NS_E_USAGE where another user was first, as they may be in /tmp: the result would go where they lead it
+ * Creates the default output directory.
+ * @throws NS_E_USAGE if another user owns it (as is possible in /tmp) and could redirect the output
  */
 export async function claimFolder(dir: string): Promise<string> {
   await mkdir(dir).catch((error: NodeJS.ErrnoException) => {
@@ -109,7 +115,7 @@ export async function claimFolder(dir: string): Promise<string> {
 const PROBLEM = '.problem.txt'
 const MOST_PROBLEMS = 10
 
-/** Files that an example could not use have a text with the reason, in the place of a result. */
+/** Lists rejected inputs, for which the example wrote a problem file instead of a result. */
 async function sayProblems(out: string): Promise<void> {
   const found = (await readdir(out, { recursive: true })).filter(path => path.endsWith(PROBLEM)).sort()
   if (found.length > 0) say(`${counted(found.length, 'file')} could not be used:`)
@@ -127,13 +133,13 @@ function isRight({ checks }: ExampleVerdict): boolean {
 
 interface CaseResult {
   readonly name: string
-  /** undefined where this machine lacks what it needs */
+  /** undefined if skipped for a missing dependency */
   readonly right?: boolean
-  /** what was found, or how to get what is missing */
+  /** check results, or how to install the dependency */
   readonly found: string
 }
 
-/** Runs all cases of an example, on one cluster. One that needs what is not installed is left out, and says so. */
+/** Runs all cases on one cluster. Cases with missing dependencies are reported as skipped. */
 async function runCases(example: Example, command: RunCommand): Promise<number> {
   const cases = Object.entries(example.cases ?? {})
   if (command.input !== undefined)
@@ -174,7 +180,7 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
   else if (wrong.length === 0)
     print(
       `the result is right, in ${counted(results.length - left.length, 'case')}` +
-        (left.length === 0 ? '' : `; left out for want of a tool: ${left.join(', ')}`)
+        (left.length === 0 ? '' : `; skipped because a tool is missing: ${left.join(', ')}`)
     )
   if (wrong.length > 0)
     return printError(
@@ -201,7 +207,7 @@ function markOf({ right }: CaseResult): string {
   return right === undefined ? '--' : right ? colours.green('ok') : colours.red('WRONG')
 }
 
-/** The engines of a case with their parameters, as options to be copied. */
+/** Formats a case's engines and parameters as command-line options. */
 function enginesOf({ partitioner, assembler, param }: ExampleCase): string {
   const params = param.filter(text => /^(partitioner|assembler)\./.test(text))
   const options = params.map(text => ` --param ${quoted(text)}`)

@@ -31,7 +31,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
   const client = await findCoordinator(command.data)
   sayElsewhere(client)
-  // nothing runs for a plan, but the blocks stay there, and a template can name them by their hashes
+  // A plan runs nothing, but the uploaded blocks remain and a template can reference them by hash.
   await approveForCluster(TERMINAL, [prepared.app, prepared.partitioner, prepared.assembler], client)
   const startedAt = Date.now()
   const request = await uploadJob(TERMINAL, client, prepared, untilInterrupted())
@@ -88,7 +88,7 @@ function chunkTime({ source, medianMs, p90Ms, earlierJobs }: JobPlan['chunk']): 
   }
 }
 
-/** From now to the last result: a range, and what comes before the first chunk runs. */
+/** Estimated total time as a range, including upload and partitioning. */
 function wholeTime({ eta, chunks }: JobPlan, uploadMs: number): string {
   if (eta === undefined) return 'not known yet'
   const steps = [
@@ -104,7 +104,7 @@ function wholeTime({ eta, chunks }: JobPlan, uploadMs: number): string {
   )
 }
 
-/** One line a worker: what a chunk would cost there, by the terms of its score, or why it does not match. */
+/** One line per worker: its score breakdown, or why it does not match. */
 function workerLines({ matching, refused }: JobPlan): string[] {
   return [
     ...matching.map(
@@ -148,7 +148,7 @@ function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: Awa
 }
 
 function refusedLine({ worker, price, reasons }: Explanation['refused'][number]): string {
-  // some reasons name the price themselves
+  // PRICE_TOO_HIGH already includes the price.
   const isTold = price === undefined || reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')
   const asks = isTold ? '' : `asks about ${roundedAmount(price)} BYC a chunk; `
   const why = reasons.length === 0 ? 'fits, and is asked soon' : `does not run its chunks: ${reasonTexts(reasons)}`
@@ -191,7 +191,7 @@ function nonZero(parts: readonly (readonly [amount: number, what: string])[], te
     .join(', ')
 }
 
-/** Runs that came to nothing, by the code of the reason. */
+/** Descriptions of wasted runs, by reason code. */
 const LOST: Readonly<Record<string, string>> = {
   SUPERSEDED: 'not needed any more, another was quicker',
   JOB_ENDED: 'stopped with the job',
@@ -203,7 +203,7 @@ const LOST: Readonly<Record<string, string>> = {
   DRAINING: 'given back by a worker that shuts down'
 }
 
-/** What a chunk costs at a worker, and the terms of the score that this cost is made of. */
+/** A worker's expected cost per chunk, broken down by score term. */
 function scoreText({ score, expectedMs, kappa, pace }: Pick<AwardedView, 'score' | 'expectedMs' | 'kappa' | 'pace'>) {
   return (
     `${roundedAmount(score.total)} BYC: price ${roundedAmount(score.price)}, ` +

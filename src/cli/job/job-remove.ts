@@ -9,18 +9,18 @@ interface RemoveCommand extends CommandOptions {
   /** milliseconds since the end of a job */
   readonly olderThan?: number
   readonly state?: 'completed' | 'failed' | 'cancelled'
-  /** whose jobs, where they are chosen by what they have in common */
+  /** owner of the jobs, when selecting by filter */
   readonly user?: string
 }
 
-/** `nightshift job remove`: the jobs named, or all that have ended and fit what is asked. */
+/** `nightshift job remove`: removes the given jobs, or all finished jobs that match the filters. */
 export async function removeJobs(ids: readonly string[], command: RemoveCommand): Promise<void> {
   const { olderThan, state, data, output } = command
   const isChosen = olderThan !== undefined || state !== undefined
   if (isChosen === ids.length > 0)
     throw new NightshiftError(
       'NS_E_USAGE',
-      isChosen ? 'jobs are removed by id or by what they have in common, not both' : 'no job is named',
+      isChosen ? 'jobs are removed by id or by filter, not both' : 'no job is named',
       { remedy: 'write job remove ID…, or job remove --older-than 30d, or job remove --state failed' }
     )
   const client = await findCoordinator(data)
@@ -36,7 +36,7 @@ export async function removeJobs(ids: readonly string[], command: RemoveCommand)
     output,
     { removed },
     removed.length === 0
-      ? 'no job that has ended fits'
+      ? 'no finished job matches'
       : `${counted(removed.length, 'job')} removed, with output and logs: ${removed.join(', ')}`
   )
 

@@ -27,7 +27,7 @@ import { approveForCluster, warnIfUnsandboxed } from '../../sdk/approval/unsandb
 
 interface RunCommand extends JobOptions, WaitCommand {
   readonly localCluster?: number
-  /** the job runs on this one, which lasts longer than the command */
+  /** an existing cluster that outlives the command */
   readonly cluster?: ThrowAwayCluster
   readonly detach?: boolean
   readonly idOnly?: boolean
@@ -36,12 +36,11 @@ interface RunCommand extends JobOptions, WaitCommand {
 /** Where the job goes, and when to stop waiting for it. */
 type Destination = Pick<AwaitedJob, 'connect' | 'isLocal' | 'leaving'>
 
-/** What became of a job. */
 export interface JobEnd {
   readonly exitCode: number
-  /** as it was seen last; undefined where none was submitted */
+  /** last known state; undefined if never submitted */
   readonly job?: JobView | undefined
-  /** why none was submitted, or why the command could not wait for it */
+  /** why submitting or waiting failed */
   readonly error?: unknown
 }
 
@@ -55,7 +54,7 @@ export async function runJob(command: RunCommand): Promise<number> {
   return (await runToEnd(command)).exitCode
 }
 
-/** The same for commands that run a job as a step. */
+/** Like `runJob`, but returns the outcome, for commands that run a job as a step. */
 export async function runToEnd(command: RunCommand): Promise<JobEnd> {
   const submitted: Submitted = {}
   const leaving = new Leaving(command.timeout)
@@ -66,7 +65,7 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
     const isLeft = waiting === undefined && leaving.signal.aborted
     const error = isLeft ? leftEarly(leaving) : caught
     const exitCode = printError(error)
-    // the job goes on without this command: submitting it again would cost twice
+    // The job is still running, and resubmitting it would cost twice.
     if (waiting !== undefined && !waiting.isLocal) sayNextCommands(waiting.job)
     if (command.output === 'json')
       printJson({
@@ -79,13 +78,13 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
   }
 }
 
-/** Runs the job on the cluster that the command names, on one of its own, or where this user's jobs go. */
+/** Runs the job on the given cluster, a temporary one, or the default coordinator. */
 async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
   const job = await prepareJob(TERMINAL, {
     ...command,
     runsHere: (command.cluster ?? command.localCluster) !== undefined
   })
-  // not only at the end, when a cluster of its own takes the result with it
+  // Check early: failing at the end would lose the result with the temporary cluster.
   const out = command.out ?? (command.localCluster === undefined ? undefined : '.')
   if (out !== undefined && locationOf(out) === undefined) checkOwner(out)
   if (job.fromTemplate !== undefined) say(job.fromTemplate)
@@ -112,10 +111,10 @@ function leftEarly({ cause }: Leaving): NightshiftError {
 }
 
 const LOCAL_PLACEMENT_S = 30
-/** A wait that takes longer is explained, milliseconds. */
+/** Teardown that takes longer than this prints a notice. */
 const QUIET_MS = 1000
 
-/** Runs a job on a cluster of its own, which is removed in the end, whatever happens. */
+/** Runs a job on a temporary cluster, which is always removed afterwards. */
 async function runLocally(
   command: RunCommand,
   job: PreparedJob,
@@ -146,7 +145,7 @@ async function runLocally(
     )
   } finally {
     const told = setTimeout(() => say('taking its cluster down'), QUIET_MS)
-    // what cannot be removed changes nothing about the result
+    // A cleanup failure does not affect the result.
     await close().catch(printError)
     clearTimeout(told)
   }
@@ -178,8 +177,8 @@ async function submitAndWait(
 }
 
 /**
- * Uploads and submits a job, over restarts of the coordinator too: with an id made here it becomes one job, however
- * often it is sent. Only what comes from standard input cannot be read again.
+ * Uploads and submits a job, retrying across coordinator restarts. The client-generated id makes this idempotent. Jobs
+ * that read stdin cannot be retried.
  */
 async function submit(
   prepared: PreparedJob,
@@ -191,7 +190,7 @@ async function submit(
     return await within.jobs.submit({ ...(await uploadJob(TERMINAL, within, prepared, signal)), jobId: id })
   }
   const first = await reconnect()
-  // a coordinator that does not even answer this is not restarting: the user is told at once
+  // Fail fast if the coordinator is unreachable from the start.
   await first.within(signal).get('/v1/computing/status')
   sayElsewhere(first)
   const blocks = [prepared.app, prepared.partitioner, prepared.assembler]

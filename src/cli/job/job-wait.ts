@@ -20,9 +20,9 @@ export interface WaitCommand extends CommandOptions {
   readonly out?: string
   /** address to which the coordinator copies the output */
   readonly sentTo?: string
-  /** seconds to wait, however far the job is */
+  /** overall timeout in seconds */
   readonly timeout?: number
-  /** seconds to wait for a job that is stalled */
+  /** timeout in seconds while the job is stalled */
   readonly placementTimeout?: number
   /** another command runs this one and prints the result */
   readonly isStep?: boolean
@@ -30,18 +30,18 @@ export interface WaitCommand extends CommandOptions {
 
 /** A submitted job that a command waits for. */
 export interface AwaitedJob {
-  /** as the coordinator last described it */
+  /** last known state */
   job: JobView
   readonly connect: () => Promise<Nightshift>
   readonly command: WaitCommand
   readonly leaving: Leaving
-  /** the job has a cluster of its own, which ends with the command */
+  /** the job runs on a temporary cluster that stops with the command */
   readonly isLocal: boolean
-  /** folder of its app, where the command was given one */
+  /** app directory, if given */
   readonly appFolder?: string
 }
 
-/** `nightshift job wait`: comes back to a job. With `--out`, its result is fetched as by `job run`. */
+/** `nightshift job wait`: reattaches to a job. With `--out`, downloads its result like `job run`. */
 export async function waitForJob(id: string, command: WaitCommand): Promise<number> {
   const leaving = new Leaving(command.timeout)
   try {
@@ -80,7 +80,7 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   }
   try {
     for await (const view of followJob(job.id, following)) {
-      // the id is printed in commands to copy, and the coordinator may be a stranger's
+      // Keep our id: it is printed in commands to copy, and the coordinator may be untrusted.
       waiting.job = { ...view, id: job.id }
       progress.show(view)
       // other warnings contain counts that change until the end
@@ -113,9 +113,9 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   const client = await connect()
   const files = await saveResult(TERMINAL, client, job.id, out, leaving.signal)
   if (command.isStep === true) return EXIT.done
-  // the receipt of any other job can be had from its coordinator later
+  // Only a temporary cluster's receipt must be saved now; others can be fetched later.
   const receipt = isLocal ? `${out}.receipt.json` : undefined
-  // it has the parameters and the names of the files, and lies outside of a folder that may be closed to others
+  // The receipt lists parameters and file names, so it inherits the permissions of the output directory.
   if (receipt !== undefined)
     await saveReceipt(TERMINAL, client, job.id, receipt, leaving.signal, (await stat(resolve(out))).mode & 0o666)
   if (output === 'json') printReport(job, out)
@@ -127,7 +127,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   return EXIT.done
 }
 
-/** Says why the command ends before the job, and how to come back. */
+/** Reports why the command stopped waiting, and how to reattach. */
 function left(waiting: AwaitedJob): number {
   const { job, command, leaving, isLocal } = waiting
   const { cause, exitCode } = leaving
@@ -150,8 +150,8 @@ function left(waiting: AwaitedJob): number {
   say(
     `${cause}; ${job.state === 'COMPLETED' ? 'the job has ended, but its result is not all here' : 'the job goes on'}`
   )
-  say(`  nightshift job wait ${job.id}${out}${data}   comes back to it`)
-  if (job.state !== 'COMPLETED') say(`  nightshift job abort ${job.id}${data}   ends it`)
+  say(`  nightshift job wait ${job.id}${out}${data}   resumes waiting`)
+  if (job.state !== 'COMPLETED') say(`  nightshift job abort ${job.id}${data}   cancels it`)
   return exitCode
 }
 
@@ -162,14 +162,14 @@ function costText({ cost, ownWork }: JobView): string {
 /** A submitted job cannot be changed, so a higher price takes a new job. */
 function placementRemedy({ id, reason }: JobView): string {
   if (reason?.code === 'PURSE_EMPTY')
-    return `"nightshift wallet topup AMOUNT", and it goes on by itself; or "nightshift job abort ${id}"`
+    return `"nightshift wallet topup AMOUNT", and it resumes automatically; or "nightshift job abort ${id}"`
   if (reason?.code === 'MONTHLY_LIMIT')
-    return `have an administrator raise the limit, and it goes on by itself; or "nightshift job abort ${id}"`
+    return `have an administrator raise the limit, and it resumes automatically; or "nightshift job abort ${id}"`
   if (reason?.code === 'BUDGET_EXHAUSTED') return `"nightshift job abort ${id}", and submit it again with more --budget`
   return reason?.code === 'PRICE_TOO_HIGH'
-    ? 'wait for cheaper workers, it goes on by itself; ' +
+    ? 'wait for cheaper workers, it resumes automatically; ' +
         `or "nightshift job abort ${id}", and submit it again with more --max-price`
-    : `add what is missing and it goes on by itself; or "nightshift job abort ${id}"`
+    : `add what is missing and it resumes automatically; or "nightshift job abort ${id}"`
 }
 
 /** @param job with an error that says why there is no result */
@@ -178,7 +178,7 @@ function failed({ command, isLocal }: AwaitedJob, job: JobView, exitCode: number
   say(`job ${job.id} ${job.state.toLowerCase()}`)
   if (job.error !== undefined) {
     say(`error ${job.error.code}: ${job.error.message}`)
-    // the remedies need the job's coordinator, which is gone then, but for that of `withWayOn`
+    // Remedies need the coordinator, which is gone for a temporary cluster. The one from `withWayOn` does not.
     const isOfUse = !isLocal || job.error.code === 'NS_E_CHUNK_FAILED'
     if (job.error.remedy !== undefined && isOfUse) say(`  what to do: ${job.error.remedy}`)
   }
@@ -203,8 +203,7 @@ export function sayNextCommands({ id }: JobView): void {
 }
 
 /**
- * The failed job with commands that can be copied as they are: they name the folder of its app. A throw-away cluster
- * takes its jobs with it, so the chunk on which the app failed is saved first.
+ * Adds ready-to-run debugging commands to a failed job's remedy. On a temporary cluster, saves the failed chunk first.
  */
 async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: AwaitedJob): Promise<JobView> {
   const { error } = job
@@ -218,14 +217,14 @@ async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: 
   const lost = tasks.find(({ chunkState }) => chunkState === 'FAILED')
   if (lost === undefined) return { ...job, error: { code: error.code, message: error.message } }
   const chunk = await client.jobs.chunk(job.id, lost.chunk)
-  // nobody has asked for this copy of the input, and other users may read the current folder
+  // Keep this unrequested copy of the input private: others may be able to read the working directory.
   await mkdir(`job-${job.id}`, { recursive: true, mode: 0o700 })
   const { data, out } = await saveInput(TERMINAL, client, chunk, undefined, leaving.signal)
   const params = Object.entries(chunk.environment.params ?? {}).map(
     ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`
   )
   const remedy = [
-    `chunk ${lost.chunk} is saved in ${out}; try the mended app on it, then run the job again:`,
+    `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again:`,
     `nightshift app test ${folder} --input ${quoted(data)}${params.join('')}`
   ].join('\n    ')
   return { ...job, error: { ...error, remedy } }

@@ -35,68 +35,66 @@ import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 import { TERMINAL } from '../terminal.ts'
 
-/** What a timer can take. */
+/** Bounded by the maximum setTimeout delay. */
 const SECONDS = numberIn(0, 2_147_483)
 
 export function define(job: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(job, spec, description))
   withJobOptions(command('run', 'run a job and wait for its result'))
-    .option('--out <dir|address>', 'where the output goes, also s3://, gs:// or az://; default job-<id>/outputs')
+    .option('--out <dir|address>', 'output directory, or an s3://, gs:// or az:// URL; default job-<id>/outputs')
     .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', wholeIn(1, 64))
     .option('--detach', 'do not wait')
     .option('--id-only', 'print the id and do not wait')
-    .option('--timeout <s>', 'stop waiting after this long; a submitted job goes on', SECONDS)
+    .option('--timeout <s>', 'stop waiting after this long; a submitted job keeps running', SECONDS)
     .option('--placement-timeout <s>', 'stop waiting when the job has been stalled this long', SECONDS)
     .action(run(later(async () => (await import('./job-run.ts')).runJob)))
-  command('wait <id>', 'wait until a job has ended; exit code 0 only when it has a result')
-    .option('--out <dir>', 'then fetch its result')
-    .option('--timeout <s>', 'stop waiting after this long; the job goes on', SECONDS)
+  command('wait <id>', 'wait for a job to finish; exit code 0 only if it has a result')
+    .option('--out <dir>', 'download the result to this directory')
+    .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
     .action(run(later(async () => (await import('./job-wait.ts')).waitForJob)))
-  withJobOptions(
-    command('plan', 'what a job would cost and take, from live offers; exit code 5 when it could not be placed')
-  )
+  withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
     .option(
       '--chunks <n>',
-      'how many chunks, for a job whose partitioner is a block: a plan does not run those',
+      'chunk count to assume for a custom partitioner, which a plan does not run',
       wholeIn(1, 1_000_000)
     )
-    .option('--explain', 'every worker: its expected cost by terms, or why it does not match')
+    .option('--explain', "show each worker's cost breakdown, or why it does not match")
     .action(run(later(async () => (await import('./job-explain.ts')).planJob)))
-  command('list', 'all jobs, newest first')
-    .option('--limit <n>', 'how many', wholeIn(1, Number.MAX_SAFE_INTEGER), 50)
-    .option('--size', 'also what each takes on the disk of the coordinator')
+  command('list', 'list jobs, newest first')
+    .option('--limit <n>', 'maximum number of rows', wholeIn(1, Number.MAX_SAFE_INTEGER), 50)
+    .option('--size', 'show disk usage on the coordinator')
     .action(run(list))
-  command('describe <id>', 'one job').action(run(describe))
-  command('explain <id>', 'why it waits, who may run it or not, and where its time and money went').action(
+  command('describe <id>', 'show details of a job').action(run(describe))
+  command('explain <id>', "explain a job's waiting, placement, time and cost").action(
     run(later(async () => (await import('./job-explain.ts')).printExplanation))
   )
-  command('tasks <id>', 'its attempts, chunk by chunk')
-    .option('--limit <n>', 'how many', wholeIn(1, 10_000), 100)
-    .option('--offset <n>', 'how many to leave out at the beginning', anyWhole, 0)
-    .option('--state <state>', 'only those in this state')
+  command('tasks <id>', "list a job's attempts by chunk")
+    .option('--limit <n>', 'maximum number of rows', wholeIn(1, 10_000), 100)
+    .option('--offset <n>', 'number of rows to skip', anyWhole, 0)
+    .option('--state <state>', 'filter by state')
     .action(run(tasks))
-  command('logs <id>', 'what its tasks printed')
-    .option('--chunk <n>', 'only of this chunk', anyWhole)
-    .option('-f, --follow', 'go on until the job ends')
+  command('logs <id>', 'print task logs')
+    .option('--chunk <n>', 'filter by chunk', anyWhole)
+    .option('-f, --follow', 'stream logs until the job ends')
     .action(run(logs))
-  command('get <id>', 'fetch output, logs and receipt, or all there is of one chunk')
+  command('get <id>', "download a job's output, logs and receipt, or a single chunk")
     .option('--out <dir>', 'default job-<id>, for a chunk job-<id>/chunk-<n>')
     .option('--chunk <n>', 'the result and the logs of this chunk', anyWhole)
-    .option('--input', 'with --chunk: what the app was given, data.bin and its parameters')
+    .option('--input', 'with --chunk: download its input (data.bin) and parameters')
     .action(run(later(async () => (await import('./job-get.ts')).getJob)))
-  command('abort <id>', 'end it; you get back what was not spent').action(run(abort))
-  command('remove [id...]', 'remove jobs that have ended, with input, output and logs; paid work stays in the ledger')
-    .option('--older-than <time>', 'all that ended so long ago, like 30d', someTime)
-    .addOption(new Option('--state <state>', 'all in this state').choices(['completed', 'failed', 'cancelled']))
-    .option('--user <id>', 'with these two: jobs of this user; default your own')
+  command('abort <id>', 'cancel a job and release its unspent budget').action(run(abort))
+  command('remove [id...]', 'delete finished jobs with their input, output and logs; ledger entries are kept')
+    .option('--older-than <time>', 'select jobs that ended at least this long ago, like 30d', someTime)
+    .addOption(new Option('--state <state>', 'select jobs in this state').choices(['completed', 'failed', 'cancelled']))
+    .option('--user <id>', 'with --older-than or --state: the job owner; default: you')
     .action(run(later(async () => (await import('./job-remove.ts')).removeJobs)))
-  command('retry <id>', 'run only what failed or is missing')
-    .option('--app <dir|tag>', 'with this mended app; chunks that are done are kept')
+  command('retry <id>', 'rerun failed or missing chunks')
+    .option('--app <dir|tag>', 'use this fixed app; completed chunks are kept')
     .option('--assembler <name>', 'join the results with this built-in assembler')
     .option('--param <assembler.key=value>', 'change an assembler parameter; null restores its default', repeatable)
-    .option('--hidden', 'send its hidden files to machines of others too')
-    .option('--out <dir>', 'then fetch its result')
-    .option('--timeout <s>', 'stop waiting after this long; the job goes on', SECONDS)
+    .option('--hidden', "also send the app's hidden files to untrusted workers")
+    .option('--out <dir>', 'download the result to this directory')
+    .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
     .option('--detach', 'do not wait')
     .action(run(retry))
 }
@@ -119,7 +117,7 @@ async function list(command: CommandOptions & { readonly limit: number; readonly
   if (command.output !== 'json') sayWhatGoesSoon(jobs)
 }
 
-/** So long before a job is removed by itself, its owner is told. */
+/** How long before automatic removal the owner is warned. */
 const SOON_MS = 3 * 86_400_000
 
 function sayWhatGoesSoon(jobs: readonly JobView[]): void {
@@ -165,12 +163,12 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
   for (const [name, value] of rows) if (value !== undefined) print(`${colours.dim(name.padEnd(11))} ${value}`)
 }
 
-/** How much was computed to be sure of the results. */
+/** Summarizes the verification overhead. */
 function checksText({ executions, verification: { overhead, checks } }: JobView): string {
   return present(
     `${counted(executions, 'run')}, ${overhead} for each result`,
     checks.comparisons > 0 && `${counted(checks.comparisons, 'chunk')} compared between machines`,
-    checks.audits > 0 && `${counted(checks.audits, 'result')} drawn by lot and run again`
+    checks.audits > 0 && `${counted(checks.audits, 'result')} audited at random`
   ).join('; ')
 }
 
@@ -185,7 +183,7 @@ function differencesText({ disputes, strikes, referenceRuns, verification: { che
   return parts.length === 0 ? undefined : parts.join('; ')
 }
 
-/** The confidence is 100 % less the mean chance that a verified result is wrong. */
+/** Confidence is 100% minus the mean probability that a verified result is wrong. */
 function confidenceOf({ replicas, verification: { confidence, achieved, trust } }: JobView): string {
   const asked = replicas === undefined ? `${confidence} % asked for` : `${replicas} must agree`
   if (achieved === 0) return `not verified, ${asked}, trust ${trust}`
@@ -246,7 +244,7 @@ async function logs(
   }
 }
 
-/** Puts the chunk, attempt and worker before every line that a task printed. */
+/** Prefixes each log line with its chunk, attempt and worker. */
 function withSource({ chunk, epoch, worker, text }: LogLine): string {
   const name = chunk === -1 ? 'partitioner' : chunk === -2 ? 'assembler' : `${chunk}/${epoch} ${shortPeer(worker)}`
   const source = escapeControls(name)
@@ -270,7 +268,7 @@ interface RetryCommand extends WaitCommand {
   readonly detach?: boolean
 }
 
-/** Runs what is missing of a failed job, with a mended app if one is named. */
+/** Reruns the missing chunks of a failed job, optionally with a fixed app. */
 async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)

@@ -7,17 +7,19 @@ import { addCommand, numberIn, type Run, someTime, withCoordinator } from '../op
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 
-/** What the operator gives away and sells, below `nightshift wallet`. */
+/** Defines `wallet coupon` and `wallet rate`. */
 export function defineCoupons(wallet: Command, run: Run): void {
-  const group = wallet.command('coupon').description('ByteChips as a present: make coupons, and redeem them')
+  const group = wallet.command('coupon').description('create and redeem ByteChip coupons')
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(group, spec, description))
-  command('new <amount>', 'make a coupon; its code is shown only once')
-    .option('--expires <time>', 'when it ends, like 90d; default never', someTime)
+  command('new <amount>', 'create a coupon; its code is shown only once')
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
     .action(run(create))
-  command('redeem <code>', 'put its ByteChips into your purse; - asks for the code').action(run(redeem))
-  command('list', 'all coupons, and who used them').action(run(list))
-  withCoordinator(addCommand(wallet, 'rate [price]', 'what a ByteChip costs; with a price, set it'))
-    .option('--currency <code>', 'of the price', 'USD')
+  command('redeem <code>', 'credit a coupon to your account; - reads the code from a prompt or stdin').action(
+    run(redeem)
+  )
+  command('list', 'list coupons and who redeemed them').action(run(list))
+  withCoordinator(addCommand(wallet, 'rate [price]', 'show or set the price of a ByteChip'))
+    .option('--currency <code>', 'currency of the price', 'USD')
     .action(run(rate))
 }
 
@@ -32,17 +34,17 @@ async function create(amount: string, command: CommandOptions & { readonly expir
     output,
     { id: coupon.id, code, amount: coupon.amount },
     code,
-    `  it is worth ${coupon.amount} BYC for the first who says: echo ${code} | nightshift wallet coupon redeem -`
+    `  it is worth ${coupon.amount} BYC; redeem it once with: echo ${code} | nightshift wallet coupon redeem -`
   )
 }
 
 async function redeem(given: string, { data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
   sayElsewhere(client)
-  // other users of this machine see the words of a command, and the first who says a code gets what it is worth
+  // The code is a bearer token, and process arguments are visible to other local users.
   const code = given === '-' ? (await readSecret('coupon code')).trim() : given
   const { amount } = await client.wallet.redeem(code)
-  printResult(output, { amount }, `${amount} BYC were added to your purse`)
+  printResult(output, { amount }, `${amount} BYC were added to your account`)
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {

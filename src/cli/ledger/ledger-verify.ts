@@ -3,14 +3,14 @@ import { counted } from '../../model/words.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 import { checkJournalFile, checkNodeData, type LedgerFindings, type ReceiptFindings } from '../../node/ledger-check.ts'
 
-/** Checks an exported journal. The exit code is 4 when it is not whole. */
+/** Verifies an exported journal. Exits with 4 if it is invalid. */
 export async function verifyFile(file: string, checkpoint: string | undefined, format: Format): Promise<number> {
   try {
     const figures = await checkJournalFile(file, checkpoint)
     printResult(
       format,
       { ok: true, ...figures },
-      `${file} is whole: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ` +
+      `${file} is intact: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ` +
         `${figures.issued} BYC issued, every credit has its debit`,
       ...figures.signers.map(peer => `  its checkpoints are signed by ${peer}`),
       ...(figures.unsigned === 0
@@ -23,20 +23,20 @@ export async function verifyFile(file: string, checkpoint: string | undefined, f
     printResult(
       format,
       { ok: false, error: { code: error.code, message: error.message } },
-      `${file} is not a whole journal: ${error.message}`
+      `${file} is not a valid journal: ${error.message}`
     )
     return EXIT.verification
   }
 }
 
 const DATABASE_TEXT = {
-  whole: 'whole',
+  whole: 'intact',
   'in use': 'in use by a running node, which checked it at its start',
   absent: 'ABSENT',
   damaged: 'DAMAGED'
 }
 
-/** Checks database, mirror, and the ledger or receipts of a node. The exit code is 4 when something is not whole. */
+/** Verifies a node's database, mirror, and ledger or receipts. Exits with 4 on any damage. */
 export async function verifyFolder(folder: string, format: Format): Promise<number> {
   const { ok, isRepairable, database, mirror, money } = await checkNodeData(folder)
   printResult(
@@ -65,14 +65,14 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
 }
 
 function wholeUnless(damages: readonly string[], details: string): string {
-  return damages.length === 0 ? `whole, ${details}` : `DAMAGED: ${damages.join('; ')}`
+  return damages.length === 0 ? `intact, ${details}` : `DAMAGED: ${damages.join('; ')}`
 }
 
 function ledgerLines({ archive, journal, ahead }: LedgerFindings): string[] {
   const lines = [
     'error' in journal
       ? `journal:  DAMAGED: ${journal.error}`
-      : `journal:  whole, ${journal.entries} entries, ${journal.issued} BYC issued, every credit has its debit`,
+      : `journal:  intact, ${journal.entries} entries, ${journal.issued} BYC issued, every credit has its debit`,
     ...ahead.map(
       ({ worker, seq, receipted }) =>
         `receipts: BEHIND: worker ${worker} has receipt ${seq} for ${receipted} BYC, ` +
@@ -86,5 +86,5 @@ function ledgerLines({ archive, journal, ahead }: LedgerFindings): string[] {
 
 function receiptsLine({ receipts }: ReceiptFindings): string {
   if ('error' in receipts) return `receipts: DAMAGED: ${receipts.error}`
-  return `receipts: whole, ${receipts.receipted} BYC of ${counted(receipts.coordinators, 'coordinator')}`
+  return `receipts: intact, ${receipts.receipted} BYC of ${counted(receipts.coordinators, 'coordinator')}`
 }

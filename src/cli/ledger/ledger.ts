@@ -19,24 +19,21 @@ import { confirmed } from '../prompt.ts'
 
 export function define(ledger: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(ledger, spec, description))
-  command(
-    'verify [file]',
-    'check an exported journal, or the whole data folder of a coordinator or worker; changes nothing'
-  )
-    .option('--checkpoint <file>', 'what the journal in the file follows, or must pass')
+  command('verify [file]', "verify an exported journal or a node's data directory (read-only)")
+    .option('--checkpoint <file>', 'checkpoint that the journal must start from or contain')
     .action(run(verify))
-  command('checkpoint', 'let the running coordinator sign its balances as they are')
-    .option('--out <file>', 'write it there, with the balances')
+  command('checkpoint', 'create a signed checkpoint of the current balances')
+    .option('--out <file>', 'save the checkpoint and balances to this file')
     .action(run(checkpoint))
-  command('export', 'write the journal of a running coordinator, an entry a line')
-    .requiredOption('--out <file|->', 'where to write it')
-    .option('--since-checkpoint', 'only what came after the last checkpoint, which it begins with')
+  command('export', "export the running coordinator's journal, one entry per line")
+    .requiredOption('--out <file|->', 'output file')
+    .option('--since-checkpoint', 'start at the last checkpoint')
     .action(run(exportJournal))
-  command('adopt-receipts', 'after a lost disk or an old backup: book what workers hold receipts for')
-    .option('--yes', 'do not ask')
+  command('adopt-receipts', "recover payments from workers' receipts after a disk loss or restore")
+    .option('--yes', 'skip the confirmation')
     .action(run(adoptReceipts))
-  command('repair', 'rebuild the damaged database of a coordinator or worker that is stopped, from its mirror')
-    .option('--yes', 'do not ask')
+  command('repair', "rebuild a stopped node's database from its mirror")
+    .option('--yes', 'skip the confirmation')
     .action(run(repair))
 }
 
@@ -44,7 +41,7 @@ async function verify(
   file: string | undefined,
   command: CommandOptions & { readonly checkpoint?: string }
 ): Promise<number> {
-  // else a folder that was put back to before the checkpoint would be called whole
+  // Ignoring the option would report a directory rolled back past the checkpoint as intact.
   if (file === undefined && command.checkpoint !== undefined)
     throw new NightshiftError('NS_E_USAGE', '--checkpoint is for an exported journal, and none is named', {
       remedy: 'nightshift ledger export --out FILE, then: nightshift ledger verify FILE --checkpoint CHECKPOINT'
@@ -54,7 +51,7 @@ async function verify(
     : await verifyFile(file, command.checkpoint, command.output)
 }
 
-/** The data folder of a node that need not run: the one named, else that of a coordinator. */
+/** The given data directory, or the coordinator's. The node need not be running. */
 function folderOf(data: string | undefined): string {
   return data ?? coordinatorFolders().find(folder => existsSync(join(folder, 'mirror'))) ?? dataFolder('coordinator')
 }
@@ -119,7 +116,7 @@ async function adoptReceipts(command: ConfirmedCommand): Promise<number> {
 
 async function repair(command: ConfirmedCommand): Promise<number> {
   const folder = folderOf(command.data)
-  const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Go on?`
+  const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Continue?`
   if (!(await confirmed(command, question))) return EXIT.error
   await checkDataFolder(folder)
   const { dir, mirrorDir } = storeFolders(folder)
@@ -138,11 +135,11 @@ async function repair(command: ConfirmedCommand): Promise<number> {
 
 async function repairDatabase(dir: string, mirrorDir: string): Promise<{ figures: object; lines: readonly string[] }> {
   const database = await checkDatabase(dir)
-  // it may be the archive that needs the repair, and a mirror that has lost its end looks whole
+  // The damage may be in the archive only, and a truncated mirror looks intact: never roll the database back.
   if (database.state === 'whole' && database.batch > (await checkMirror(mirrorDir)).position.n)
     return {
       figures: { batch: database.batch },
-      lines: [`the database is whole up to batch ${database.batch}, and has more than the mirror: it stays as it is`]
+      lines: [`the database is intact up to batch ${database.batch}, and has more than the mirror: it stays as it is`]
     }
   const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
   return {

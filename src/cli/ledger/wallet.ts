@@ -24,46 +24,38 @@ import {
 import { exactTime, roundedAmount } from '../../util/format.ts'
 
 export function define(wallet: Command, run: Run): void {
-  withCoordinator(
-    addCommand(
-      wallet,
-      'balance',
-      'what is there for jobs, and who has what; on a machine that only works: its earnings'
-    )
-  ).action(run(balance))
-  withCoordinator(addCommand(wallet, 'topup <amount>', 'put new ByteChips into the purse that jobs are paid from'))
-    .option('--user <name>', 'whose purse; default: yours')
+  withCoordinator(addCommand(wallet, 'balance', 'show account balances, or earnings on a worker-only machine')).action(
+    run(balance)
+  )
+  withCoordinator(addCommand(wallet, 'topup <amount>', "issue ByteChips to a user's account"))
+    .option('--user <name>', 'account owner; default: you')
     .action(run(topUp))
   withCoordinator(
     addCommand(
       wallet,
       'link <worker> [user]',
-      'let a user spend on jobs here what a worker earned here; without a user, end that'
+      "let a user spend a worker's earnings on this coordinator; omit the user to unlink"
     )
   ).action(run(link))
-  addCommand(
-    wallet,
-    'peers',
-    'who owes whom: of a coordinator, paid and acknowledged by worker; of a worker, earned and owed by coordinator'
-  )
-    .option('--data <dir>', 'data folder of a coordinator or a worker')
-    .option('--worker', 'of the worker of this machine')
+  addCommand(wallet, 'peers', 'show payments and debts per worker (on a coordinator) or per coordinator (on a worker)')
+    .option('--data <dir>', 'data directory of a coordinator or a worker')
+    .option('--worker', "use this machine's worker")
     .action(run(peers))
-  addCommand(wallet, 'earnings', 'what the worker of this machine earned, by day')
-    .option('--data <dir>', 'data folder of the worker; default: that of your user')
-    .option('--days <n>', 'how many days back', wholeIn(1, 400), 30)
+  addCommand(wallet, 'earnings', "show this worker's daily earnings")
+    .option('--data <dir>', 'data directory of the worker; default: that of your user')
+    .option('--days <n>', 'number of days', wholeIn(1, 400), 30)
     .action(run(earnings))
   defineCoupons(wallet, run)
-  withCoordinator(addCommand(wallet, 'transactions', 'all transfers between accounts, newest first'))
-    .option('--account <id>', 'only of this account')
-    .option('--limit <n>', 'how many', anyWhole, 20)
+  withCoordinator(addCommand(wallet, 'transactions', 'list transfers, newest first'))
+    .option('--account <id>', 'filter by account')
+    .option('--limit <n>', 'maximum number of entries', anyWhole, 20)
     .action(run(transactions))
 }
 
-/** A machine with a worker alone has no ledger, but it has earned something. */
+/** A worker-only machine has no ledger, so its earnings are shown instead. */
 async function balance(command: CommandOptions): Promise<number> {
   const coordinators = (await readWallet(command.data ?? dataFolder('worker')))?.coordinators
-  // one command serves both: a coordinator comes first, unless the folder of a worker is named
+  // Prefer the coordinator unless --data names a worker's directory.
   const client =
     coordinators !== undefined && command.data !== undefined ? undefined : await ifItRuns(findCoordinator(command.data))
   if (client !== undefined) return await printAccounts(command, client)
@@ -86,7 +78,7 @@ function printEarnings(format: Format, coordinators: readonly CoordinatorAccount
   )
 }
 
-/** All accounts are for administrators; others see their own. The exit code is 4 when the ledger does not balance. */
+/** Administrators see all accounts, others their own. Exits with 4 if the ledger does not balance. */
 async function printAccounts(command: CommandOptions, client: Nightshift): Promise<number> {
   const wallet = await client
     .get<{ accounts: ReturnType<LedgerAccess['accounts']>; ledger: ReturnType<LedgerAccess['check']> }>(
@@ -102,7 +94,7 @@ async function printAccounts(command: CommandOptions, client: Nightshift): Promi
     return EXIT.done
   }
   const { accounts, ledger } = wallet
-  // accounts of jobs that have ended stay in the ledger, and are empty
+  // Hide the empty accounts of finished jobs.
   const inUse = accounts.filter(row => row.balance !== '0' || row.pending !== '0' || row.id.startsWith('user:'))
   const columns: Columns<(typeof accounts)[number]> = {
     account: row => row.id,
@@ -128,9 +120,9 @@ async function topUp(amount: string, command: CommandOptions & { readonly user?:
   )
 }
 
-/** Kinds of accounts, by the first part of their name. */
+/** Account descriptions by id prefix. */
 const MEANINGS: Readonly<Record<string, string>> = {
-  user: 'purse that jobs are paid from',
+  user: 'account that jobs are paid from',
   escrow: 'taken by a job; the rest comes back',
   peer: 'earned by a worker',
   bank: 'held here for another node',
@@ -176,7 +168,7 @@ async function transactions(
   printRows(command.output, 'transactions', rows, columns, { entries })
 }
 
-/** Asks a running coordinator, but reads the file that a worker keeps, whether the worker runs or not. */
+/** Queries a running coordinator, or reads a worker's wallet file, which also works offline. */
 async function peers(command: CommandOptions & { readonly worker?: boolean }): Promise<void> {
   const folder = command.data ?? (command.worker === true ? dataFolder('worker') : undefined)
   if (folder !== undefined) {
@@ -187,7 +179,7 @@ async function peers(command: CommandOptions & { readonly worker?: boolean }): P
     }
     if (command.worker === true)
       throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {
-        remedy: 'name its data folder with --data'
+        remedy: 'name its data directory with --data'
       })
   }
   await printWorkers(command)
@@ -195,13 +187,13 @@ async function peers(command: CommandOptions & { readonly worker?: boolean }): P
 
 const DAY_MS = 86_400_000
 
-/** Reads the file that a worker keeps, whether the worker runs or not. */
+/** Reads the wallet file, so the worker need not be running. */
 async function earnings(command: CommandOptions & { readonly days: number }): Promise<void> {
   const folder = command.data ?? dataFolder('worker')
   const wallet = await readWallet(folder)
   if (wallet === undefined)
     throw new NightshiftError('NS_E_NO_WORKER', `no worker has run on ${folder}`, {
-      remedy: 'name its data folder with --data'
+      remedy: 'name its data directory with --data'
     })
   const first = new Date(Date.now() - (command.days - 1) * DAY_MS).toISOString().slice(0, 10)
   const days = wallet.days.filter(({ date }) => date >= first)
@@ -221,7 +213,7 @@ async function earnings(command: CommandOptions & { readonly days: number }): Pr
 async function printWorkers(command: CommandOptions): Promise<void> {
   const client = await findCoordinator(command.data)
   const read = async (name: string) => await client.get<{ workers: readonly WorkerAccount[] }>(`/v1/wallet/${name}`)
-  // "peers" adds bank and netting, which a coordinator of 2ca80cbd lacks
+  // "peers" adds bank and netting data; older coordinators lack that route.
   if (command.output === 'json') return printJson(await read('peers').catch(async () => await read('workers')))
   const { workers } = await read('workers')
   printRows(command.output, 'workers', workers, {

@@ -9,22 +9,26 @@ import { parseSchedule } from '../../node/hours.ts'
 import { settingsFile, withSetting, flattenRules, changeSettings } from '../../node/owner-settings.ts'
 
 export function define(config: Command, run: Run): void {
-  withOwnerSettings(addCommand(config, 'list', 'the rules in force, and which of them you set')).action(run(list))
+  withOwnerSettings(addCommand(config, 'list', 'show the effective settings and which ones you changed')).action(
+    run(list)
+  )
   withOwnerSettings(
-    addCommand(config, 'set <key> <value> [more...]', 'change one or more, e.g. inUse.cpu 25 idle.cpu 80')
+    addCommand(config, 'set <key> <value> [more...]', 'change settings, e.g. inUse.cpu 25 idle.cpu 80')
   ).action(run(setConfig))
-  withOwnerSettings(addCommand(config, 'unset <keys...>', 'back to the values of the profile')).action(run(unsetConfig))
+  withOwnerSettings(addCommand(config, 'unset <keys...>', 'reset settings to the profile defaults')).action(
+    run(unsetConfig)
+  )
 }
 
 export interface ConfigCommand extends CommandOptions {
   readonly config?: string
 }
 
-/** For commands that read or change the settings of a worker's owner. */
+/** Adds the options that locate a worker's settings file. */
 export function withOwnerSettings(command: Command): Command {
   return command
-    .option('--data <dir>', 'data folder of the worker; default: that of your user')
-    .option('--config <file>', 'the settings; default owner.json in the data folder')
+    .option('--data <dir>', "worker data directory; default: your user's")
+    .option('--config <file>', 'settings file; default: owner.json in the data directory')
 }
 
 async function list(command: ConfigCommand): Promise<void> {
@@ -38,10 +42,10 @@ async function list(command: ConfigCommand): Promise<void> {
       ([key, value]) => `${key}  ${JSON.stringify(value)}${key in settings ? '  (set)' : ''}`
     )
   )
-  if (command.output !== 'json') say(`kept in ${file}; a running worker follows within two seconds`)
+  if (command.output !== 'json') say(`kept in ${file}; a running worker reloads it within two seconds`)
 }
 
-/** Sets keys, with dots for nested ones, to JSON or plain text: all at once, so that their order does not matter. */
+/** Sets dotted keys to JSON or plain-text values in one update, so their order does not matter. */
 export async function setConfig(
   key: string,
   value: string,
@@ -81,7 +85,7 @@ export async function unsetConfig(keys: readonly string[], command: ConfigComman
 
 /** Changes the settings, and prints the rules that changed with them. */
 async function change(command: ConfigCommand, changed: (settings: OwnerSettings) => object): Promise<void> {
-  // settings that cannot be followed are repaired with this command
+  // Tolerate invalid settings, since this command is how they get fixed.
   const file = settingsFile(command)
   const before = await readOwnerRules(file).then(flattenRules, () => new Map<string, string>())
   const rules = await changeSettings(command, changed)

@@ -15,33 +15,30 @@ import { say } from '../output.ts'
 export function define(command: Command, run: Run): void {
   withNodeOptions(
     withRemoteApi(command),
-    new Option('--profile <profile>', 'local lifts the limits per address, for many nodes on one machine').choices([
+    new Option('--profile <profile>', 'local disables per-address limits, for many nodes on one machine').choices([
       'local',
       'open'
     ])
   )
     .option(
       '--api-port <port>',
-      'port of the HTTP API on loopback; 0 takes a free one at every start, default a lasting one from 4700 on',
+      'loopback port of the HTTP API; 0: any free port; default: a persistent port from 4700 up',
       wholeIn(0, 65_535)
     )
-    .option('--opening-balance <byc>', 'ByteChips you start with at the very first start; default 1000')
-    .option('--trust <peer-id>', 'worker whose single result counts, repeatable', repeatable)
-    .option('--own <peer-id>', 'a machine of yours: it is trusted, and its work costs nothing, repeatable', repeatable)
+    .option('--opening-balance <byc>', 'initial ByteChip balance, at the first start only; default 1000')
+    .option('--trust <peer-id>', 'trusted worker, whose results need no replication; repeatable', repeatable)
+    .option('--own <peer-id>', 'own worker, trusted and unbilled; repeatable', repeatable)
     .option(
       '--keep-jobs <days>',
-      'remove jobs and their output so long after their end; 0 keeps all',
+      'retention of finished jobs and their output; 0 keeps them forever',
       numberIn(0, 36_500),
       30
     )
-    .option('--adopt-receipts', 'after a lost disk or an old backup: accept the receipts that workers show')
-    .option(
-      '--allow-process-isolation',
-      'run apps to check results although this machine cannot isolate them. An app can then do everything you can'
-    )
+    .option('--adopt-receipts', "accept workers' receipts after a disk loss or restore")
+    .option('--allow-process-isolation', 'allow reference runs without a sandbox; apps then have your full privileges')
     .option(
       '--allow-inner-sources',
-      "read and write users' data at addresses inside your own network too. Each user can then reach what is there"
+      'allow data sources and destinations at private addresses; every user can then reach your network (SSRF)'
     )
     .addOption(new Option('--worker-slots <n>').argParser(wholeIn(1, 256)).hideHelp())
     .action(run(runCoordinator))
@@ -68,7 +65,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   const dataDir = resolve(given.data ?? dataFolder('coordinator'))
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
-  // loaded here because it takes a second: --help and errors in options are answered at once
+  // Imported lazily (about a second), so that --help and usage errors are instant.
   const [serve, { keepPort, lastingPort }] = await Promise.all([
     loadServer(command),
     import('../../node/listen-port.ts')
@@ -110,7 +107,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   await serveUntilStopped({
     say,
     failed: node.failed,
-    stopping: 'stopping: everything is on disk, and the jobs go on at the next start',
+    stopping: 'stopping: everything is on disk, and jobs resume at the next start',
     close: node.close
   })
 }

@@ -12,7 +12,7 @@ import { logLineText } from '../../util/terminal-text.ts'
 import { numberIn, repeatable, wholeIn, withOutput } from '../options.ts'
 import { type Format, printResult, say } from '../output.ts'
 
-/** What the commands `coordinator` and `worker` have in common. */
+/** Options shared by `coordinator` and `worker`. */
 export interface NodeCommand {
   readonly data?: string
   readonly listen?: readonly string[]
@@ -38,87 +38,80 @@ export interface NodeCommand {
   readonly metricsAddress: string
   readonly beside?: readonly Beside[]
   readonly exitWithParent?: boolean
-  /** not an option: the answer that `up` or `join` has recorded */
+  /** not a flag: the consent recorded by `up` or `join` */
   readonly unsandboxedForOwner?: boolean
   readonly output: Format
 }
 
 export function withNodeOptions(command: Command, profile: Option): Command {
   return withOutput(command)
-    .option('--data <dir>', 'data folder; default: one of your user')
+    .option('--data <dir>', "data directory; default: your user's")
     .option(
       '--listen <multiaddr>',
-      'address to listen on, repeatable; default all of this machine, with a lasting port for a coordinator',
+      'listen address, repeatable; default: all interfaces, with a persistent port for a coordinator',
       addresses
     )
     .option('--peer <multiaddr>', 'peer to stay connected to, repeatable', addresses)
     .option(
       '--announce <multiaddr>',
-      'a further address others reach this node at, such as a port that your router forwards, repeatable',
+      'additional address to advertise, such as a forwarded port; repeatable',
       addresses
     )
-    .option('--relay', 'let nodes that cannot be dialled meet here: this node forwards their messages, within limits')
-    .option('--network-key <file>', 'join the private network with this key, and no other')
-    .option('--upnp', 'ask the router of this network to forward the port of this node')
-    .option(
-      '--no-dht',
-      'look for coordinators neither in the DHT of this network nor by asking peers, and be found by neither'
-    )
-    .option('--no-mdns', 'do not look for peers on the local network')
+    .option('--relay', 'act as a limited circuit relay for nodes that cannot be dialled')
+    .option('--network-key <file>', 'join only the private network with this pre-shared key')
+    .option('--upnp', 'request a port mapping from the router')
+    .option('--no-dht', 'disable discovery and advertising through the DHT and peer exchange')
+    .option('--no-mdns', 'disable mDNS discovery on the local network')
     .addOption(profile.default('open'))
-    .option('--no-containers', 'run no container apps')
+    .option('--no-containers', 'disable container apps')
     .option(
       '--containers-of-others',
-      'run containers of strangers and members too. A hostile one can make this machine stand still until it is reset'
+      'also run containers of untrusted peers and members; a malicious one can freeze this machine'
     )
     .option(
       '--engine <socket>',
       'socket of Docker or Podman, or "none" to run containers in bubblewrap; ' +
-        'default DOCKER_HOST, then the usual places, then none'
+        'default DOCKER_HOST, then the standard paths, then none'
     )
-    .option('--registry <host>', 'a further registry to get images from, repeatable', repeatable)
-    .option('--max-image-size <gib>', 'largest image, unpacked; default 10', numberIn(0.001, 100_000))
-    .option(
-      '--image-quota <gib>',
-      'room for all images, the least used ones go first; default 20',
-      numberIn(0.001, 1_000_000)
-    )
+    .option('--registry <host>', 'additional registry to allow, repeatable', repeatable)
+    .option('--max-image-size <gib>', 'maximum unpacked image size; default 10', numberIn(0.001, 100_000))
+    .option('--image-quota <gib>', 'disk quota for images, with LRU eviction; default 20', numberIn(0.001, 1_000_000))
     .addOption(
-      new Option('--log-level <level>', 'what is logged on stderr')
+      new Option('--log-level <level>', 'minimum level logged to stderr')
         .choices(['debug', 'info', 'warn', 'error', 'silent'])
         .default('info')
     )
     .addOption(
       new Option('--log-format <format>', 'default: text at a terminal, else JSON lines').choices(['text', 'json'])
     )
-    .option('--metrics-port <port>', 'serve figures for Prometheus on this port', wholeIn(1, 65_535))
-    .option('--metrics-address <ip>', 'on this address, for a Prometheus elsewhere', '127.0.0.1')
+    .option('--metrics-port <port>', 'serve Prometheus metrics on this port', wholeIn(1, 65_535))
+    .option('--metrics-address <ip>', 'bind address of the metrics server', '127.0.0.1')
     .addOption(new Option('--beside <peer-id=dir>').argParser(nodeBeside).hideHelp())
     .addOption(new Option('--exit-with-parent').hideHelp())
 }
 
-/** Checked with the command line, because "service install" must not install a node that fails at every start. */
+/** Validated at parse time, so that "service install" cannot install a node that never starts. */
 function addresses(value: string, before: readonly string[] | undefined): readonly string[] {
   if (!/^\/[a-z0-9]+\/[^/]/.test(value))
     throw new InvalidArgumentError('It must be an address like /ip4/192.0.2.7/tcp/4001.')
   return repeatable(value, before)
 }
 
-/** A node of this user on this machine, with its data folder. */
+/** Parses PEER=DIR, a co-located node of the same user. */
 function nodeBeside(value: string, before: readonly Beside[] = []): readonly Beside[] {
   const at = value.indexOf('=')
   return [...before, { peer: value.slice(0, at), dataDir: value.slice(at + 1) }]
 }
 
-/** Completes a command with what `nightshift up` or `nightshift join` wrote into the node's folder. */
+/** Merges in the cluster configuration that `up` or `join` wrote to the data directory. */
 export async function withOwnCluster<T extends NodeCommand>(
   command: T,
   dataDir: string
 ): Promise<T & { readonly ownCluster?: OwnCluster }> {
   const ownCluster = await readOwnCluster(dataDir)
   if (ownCluster === undefined) return command
-  // With a peer or a profile of its own a node was not started for its owner's cluster. But a coordinator that was
-  // closed stays so: nothing of its jobs and apps was held back from strangers.
+  // An explicit peer or local profile opts out of the owner's cluster. An own-only coordinator stays closed
+  // regardless: its jobs and apps were never filtered for untrusted peers.
   if (ownCluster.ownOnly !== true && (command.peer !== undefined || command.profile === 'local')) return command
   const key = networkKeyFile(dataDir)
   return {
@@ -146,17 +139,17 @@ export function nodeOptions(command: NodeCommand, role: 'coordinator' | 'worker'
   }
 }
 
-/** Whether somebody reads what the node says, rather than a program. */
+/** Whether logs are human-readable text rather than JSON. */
 export function speaksText({ logFormat }: NodeCommand): boolean {
   return logFormat === undefined ? process.stderr.isTTY : logFormat === 'text'
 }
 
 function nodeLog(command: NodeCommand, role: string): Logger {
-  // its log may be on a full disk, which a node outlives
+  // A node must survive a full log disk.
   process.stderr.on('error', () => undefined)
   const write = speaksText(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined
   const log = createLogger(command.logLevel, { role }, write)
-  // libraries print what users and servers have said, at any rate: that could fill the disk
+  // Libraries print untrusted input without a rate limit, which could fill the disk. Route it through the logger.
   for (const way of ['log', 'info', 'warn', 'error'] as const)
     console[way] = (...parts: unknown[]) => log.warn({}, format(...parts))
   return log
@@ -187,7 +180,7 @@ function bytesOf(gib: number | undefined): number | undefined {
   return gib === undefined ? undefined : Math.round(gib * 1024 ** 3)
 }
 
-/** Tells people, and the process that started this one, that the node is ready. */
+/** Reports readiness on stdout and to the parent process. */
 export function reportReady({ output }: NodeCommand, ready: object, lines: readonly string[]): void {
   const message = { event: 'ready', ...ready }
   printResult(output, message, ...lines)

@@ -14,32 +14,34 @@ import { changeSettings, settingsFile } from '../../node/owner-settings.ts'
 import { type ConfigCommand, withOwnerSettings } from './config.ts'
 import { workerLines } from './status.ts'
 
-/** The `node` commands with which the owner of this machine directs its worker. */
+/** Defines the `node` commands that control the local worker. */
 export function defineOwnerCommands(node: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
-    addCommand(node, spec, description).option('--data <dir>', 'data folder of the worker; default: that of your user')
-  command('pause', 'suspend what runs and take nothing more')
-    .argument('[time]', 'for so long, like 2h; default until resumed', someTime)
-    .option('--release', 'end what runs, so that its memory is free at once; others get the chunks')
+    addCommand(node, spec, description).option('--data <dir>', "worker data directory; default: your user's")
+  command('pause', 'suspend running tasks and accept no new ones')
+    .argument('[time]', 'duration, like 2h; default: until resumed', someTime)
+    .option('--release', 'kill running tasks to free their memory; their chunks are reassigned')
     .action(
       run(async (forMs: number | undefined, given: PauseCommand) =>
         tellWorker(given, 'pause', { release: given.release === true, forMs })
       )
     )
   for (const [order, description] of [
-    ['resume', 'take work again, after pause, finish or drain'],
-    ['finish', 'finish what runs, take nothing more until resumed'],
-    ['drain', 'finish what runs, and take nothing more until resumed or started again']
+    ['resume', 'accept work again after pause, finish or drain'],
+    ['finish', 'finish running tasks and accept no new ones until resumed'],
+    ['drain', 'finish running tasks and accept no new ones until resumed or restarted']
   ] as const)
     command(order, description).action(run(async (given: CommandOptions) => tellWorker(given, order)))
-  command('auctions', 'the jobs this machine was asked to bid for, and why it lost')
-    .option('--limit <n>', 'how many', anyWhole, 20)
+  command('auctions', "list this worker's recent auctions and why it lost them")
+    .option('--limit <n>', 'maximum number of rows', anyWhole, 20)
     .action(run(auctions))
   const coordinators = (spec: string, description: string): Command =>
     withOwnerSettings(addCommand(node, spec, description))
   coordinators('block <peer-id>', 'never work for this coordinator').action(run(block))
-  coordinators('unblock <peer-id>', 'work for it again').action(run(unblock))
-  coordinators('trust <peer-id>', 'work only for this coordinator, and others you trust').action(run(trust))
+  coordinators('unblock <peer-id>', 'remove a coordinator from the blocklist').action(run(unblock))
+  coordinators('trust <peer-id>', 'allowlist a coordinator; the worker then serves only allowlisted ones').action(
+    run(trust)
+  )
 }
 
 interface PauseCommand extends CommandOptions {
@@ -123,7 +125,7 @@ async function changeCoordinators(
 
 const SHORTEST_ENDING = 4
 
-/** The peer id itself, or that of the one connected coordinator whose id ends so, as `status` shows it. */
+/** Resolves a full peer id, or a unique suffix of a connected coordinator's id as shown by `status`. */
 async function coordinatorPeer(named: string, { data }: ConfigCommand): Promise<string> {
   if (isPeerId(named)) return named
   const { coordinators } = await connectWorker(data)
@@ -138,7 +140,7 @@ async function coordinatorPeer(named: string, { data }: ConfigCommand): Promise<
     `${named} is neither a peer id of this network nor the end of the id of one connected coordinator`,
     {
       remedy:
-        'a whole one begins with 12D3KooW; ' +
+        'a full id begins with 12D3KooW; ' +
         '"nightshift wallet peers --worker --output json" has those of all that this machine worked for'
     }
   )

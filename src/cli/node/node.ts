@@ -12,31 +12,23 @@ import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } fr
 import { defineOwnerCommands } from './node-owner.ts'
 
 export function define(node: Command, run: Run): void {
-  withCoordinator(addCommand(node, 'list', 'all workers, with their state and what they run'))
-    .option(
-      '--show <columns>',
-      'other columns: some of capacity, offers, reputation, with commas between them',
-      columnSets
-    )
+  withCoordinator(addCommand(node, 'list', 'list workers with their state and load'))
+    .option('--show <columns>', 'comma-separated column sets: capacity, offers, reputation', columnSets)
     .action(run(list))
-  withCoordinator(addCommand(node, 'describe <peer>', 'one worker: its strikes, and the evidence')).action(
+  withCoordinator(addCommand(node, 'describe <peer>', "show a worker's details, strikes and evidence")).action(
     run(describe)
   )
-  withCoordinator(
-    addCommand(node, 'own <peer>', 'say that a worker is a machine of yours: trusted, and its work costs nothing')
-  )
-    .option('--remove', 'it is not yours any more')
+  withCoordinator(addCommand(node, 'own <peer>', 'mark a worker as your own: trusted and unbilled'))
+    .option('--remove', 'remove the mark')
     .action(run(own))
-  withCoordinator(addCommand(node, 'dismiss <peer>', 'give a worker no more work; what it runs is finished there'))
-    .option('--now', 'what it runs goes to others at once')
-    .option('--remove', 'it gets work again')
+  withCoordinator(addCommand(node, 'dismiss <peer>', 'stop assigning work to a worker; running tasks finish'))
+    .option('--now', 'reassign its running tasks immediately')
+    .option('--remove', 'undo the dismissal')
     .action(run(dismiss))
-  addCommand(node, 'verify <file>', 'check evidence against a worker, anywhere and without a node').action(
-    run(verifyEvidence)
-  )
+  addCommand(node, 'verify <file>', 'verify evidence against a worker, offline').action(run(verifyEvidence))
   defineOwnerCommands(node, run)
-  addCommand(node, 'doctor', 'the same as "nightshift doctor"')
-    .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
+  addCommand(node, 'doctor', 'alias of "nightshift doctor"')
+    .option('--data <dir>', 'node data directory; default: all your nodes on this machine')
     .action(run(async (command: CommandOptions) => (await import('../doctor.ts')).doctor(command)))
 }
 
@@ -89,7 +81,7 @@ function columnSets(text: string): readonly ColumnSet[] {
   throw new InvalidArgumentError(`It must be some of ${Object.keys(COLUMN_SETS).join(', ')}.`)
 }
 
-/** JSON has all figures, whatever `--show` says. */
+/** JSON output has all fields, regardless of `--show`. */
 async function list(command: CommandOptions & { readonly show?: readonly ColumnSet[] }): Promise<void> {
   const { machines: nodes } = await (
     await findCoordinator(command.data)

@@ -23,16 +23,12 @@ export function withRemoteApi(command: Command): Command {
   return command
     .option(
       '--api-listen <host:port>',
-      'serve the API to other machines here too; needs a certificate, or a proxy that has one',
+      'also serve the API on this address; requires TLS or a TLS-terminating proxy',
       apiAddress
     )
-    .option('--tls-cert <file>', 'its certificate, with those in between, as PEM')
-    .option('--tls-key <file>', 'the private key of the certificate, as PEM')
-    .option(
-      '--api-proxy <ip>',
-      'requests come through the proxy at this address, and what it says of them is true',
-      proxyIp
-    )
+    .option('--tls-cert <file>', 'TLS certificate chain (PEM)')
+    .option('--tls-key <file>', 'TLS private key (PEM)')
+    .option('--api-proxy <ip>', 'address of a reverse proxy whose forwarding headers are trusted', proxyIp)
 }
 
 /** Takes `192.0.2.7:4800`, `[::]:4800` and `nights.example.org:4800`. */
@@ -48,31 +44,26 @@ function proxyIp(text: string): string {
 }
 
 /**
- * Checks everything before the coordinator starts.
- * @throws NS_E_USAGE when keys would cross the network in clear text, NS_E_CONFIG for a certificate that does not work
+ * Validates the remote API options before startup.
+ * @throws NS_E_USAGE if keys would be sent unencrypted, NS_E_CONFIG for an unusable certificate
  */
 export async function remoteApiOf(command: RemoteApiCommand): Promise<Pick<ServedCoordinatorOptions, 'remoteApi'>> {
   const { apiListen, tlsCert, tlsKey, apiProxy: proxy } = command
   if (apiListen === undefined) {
     if (tlsCert === undefined && tlsKey === undefined && proxy === undefined) return {}
-    throw new NightshiftError('NS_E_USAGE', 'a certificate or a proxy says nothing without an address', {
+    throw new NightshiftError('NS_E_USAGE', 'TLS and proxy options require --api-listen', {
       remedy: 'add --api-listen 0.0.0.0:4800'
     })
   }
   if ((tlsCert === undefined) !== (tlsKey === undefined))
-    throw new NightshiftError('NS_E_USAGE', 'a certificate and its private key belong together', {
+    throw new NightshiftError('NS_E_USAGE', '--tls-cert and --tls-key must be used together', {
       remedy: 'name both: --tls-cert FILE --tls-key FILE'
     })
   const tls = tlsCert === undefined || tlsKey === undefined ? undefined : await readTls(tlsCert, tlsKey)
   if (tls === undefined && proxy === undefined && !/^(localhost|127\.[\d.]+|::1)$/.test(apiListen.host))
-    throw new NightshiftError(
-      'NS_E_USAGE',
-      `keys and data would cross the network to ${apiListen.host} readable for all`,
-      {
-        remedy:
-          'add --tls-cert FILE --tls-key FILE; or --api-proxy IP, where a proxy with a certificate stands before it'
-      }
-    )
+    throw new NightshiftError('NS_E_USAGE', `keys and data would cross the network to ${apiListen.host} unencrypted`, {
+      remedy: 'add --tls-cert FILE --tls-key FILE; or --api-proxy IP behind a TLS-terminating proxy'
+    })
   return { remoteApi: { ...apiListen, tls, proxy } }
 }
 

@@ -15,8 +15,8 @@ import { readNodes, type NodeStatus, unreachedText, machineAwayText } from '../.
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
-    .option('--data <dir>', 'data folder of the node; default: every node of your user on this machine')
-    .option('--watch', 'show it again every second')
+    .option('--data <dir>', 'node data directory; default: all your nodes on this machine')
+    .option('--watch', 'refresh every second')
     .action(run(status))
 }
 
@@ -31,7 +31,7 @@ async function status(command: CommandOptions & { readonly watch?: boolean }): P
   await watch(command.data)
 }
 
-/** Shows the state again and again, also over restarts of the nodes. Only a first look that fails ends it. */
+/** Refreshes the status indefinitely, across node restarts. Fails only if the first poll fails. */
 async function watch(dataDir: string | undefined): Promise<never> {
   const live = LiveText.on(process.stdout)
   const show = (text: string): void => {
@@ -74,7 +74,7 @@ function nodeLines(node: NodeStatus): string[] {
 
 const REACHABILITY = {
   true: 'others can dial this node',
-  false: 'others cannot dial this node, as far as peers have tried; it works by the connections it has',
+  false: 'others cannot dial this node, as far as peers have tried; it uses outbound connections',
   unknown: 'not known yet whether others can dial this node: no peer has tried'
 } as const
 
@@ -96,7 +96,7 @@ function reachabilityLines({ dialable, checkedAt, addresses, relay }: Reachabili
 
 const MOST_TASKS = 10
 
-/** One screen about a worker: what it does and why, what it earns, what limits it, and the next change. */
+/** A worker's status screen: state, earnings, limits and next scheduled change. */
 export function workerLines(status: WorkerStatus, now: number): string[] {
   const { allowance, capacity, seen, today, running, reason, until, price } = status
   const lines = [
@@ -163,7 +163,7 @@ function limitsText({ rules, seen }: WorkerStatus): string {
   ].join('; ')
 }
 
-/** A coming time, like "Mon 21:00 (in 25 h 3 min)"; the weekday is left out when it is soon. */
+/** Formats a future time like "Mon 21:00 (in 25 h 3 min)". The weekday is omitted within 20 hours. */
 function clockText(at: number, now: number): string {
   const isSoon = at - now <= 20 * 3600_000
   const time = new Date(at).toLocaleString('en-GB', {

@@ -31,29 +31,26 @@ export function define(command: Command, run: Run): void {
     command,
     new Option(
       '--profile <profile>',
-      'desktop: somebody works at this machine; always: it is there for this alone; nights: it is free at night; ' +
-        'local: it lends everything and lifts the limits per address, for many nodes on one machine; ' +
-        'open: what the settings say, else desktop'
+      'desktop: shared with an interactive user; always: dedicated; nights: available at night; ' +
+        'local: no resource or per-address limits, for many nodes on one machine; ' +
+        'open: use the settings file, or else desktop'
     ).choices(['desktop', 'always', 'nights', 'local', 'open'])
   )
-    .option('--no-containers-of-others', 'run no containers of strangers and members, and do not ask; remembered')
-    .option('--slots <n>', 'tasks at a time; default half of the cores', wholeIn(1, 256))
+    .option('--no-containers-of-others', 'refuse containers of untrusted peers and members; remembered')
+    .option('--slots <n>', 'concurrent tasks; default: half the cores', wholeIn(1, 256))
     .option(
       '--price-level <per-mille>',
-      'price relative to the suggested one; default 1000. "nightshift config set" knows other ways',
+      'price relative to the suggested one; default 1000. See "nightshift config" for other pricing rules',
       wholeIn(1, 1_000_000)
     )
-    .option(
-      '--credit-limit <byc>',
-      'what a new coordinator may owe this worker; it grows with what was settled; default 1'
-    )
-    .option('--name <name>', 'what this machine is called in lists; default its host name')
-    .option('--operator <name>', 'who runs this worker, as the owners of jobs see it')
+    .option('--credit-limit <byc>', 'initial credit for a new coordinator; grows as it pays; default 1')
+    .option('--name <name>', 'display name of this machine; default: its hostname')
+    .option('--operator <name>', 'operator name shown to job owners')
     .option('--cores <n>', 'cores offered; default all', numberIn(0.1, 4096))
     .option('--memory <gib>', 'memory offered; default all', numberIn(0.0625, 100_000))
     .option(
       '--egress',
-      'let container apps of others reach the internet if they ask for it, but not this machine or its network'
+      "allow internet access for others' containers that request it; this host and its LAN stay blocked"
     )
     .option('--runtime <name>', 'OCI runtime that every container must use, e.g. runsc')
     .option(
@@ -63,21 +60,17 @@ export function define(command: Command, run: Run): void {
     )
     .option(
       '--allow-process-isolation',
-      'in a private network: run its apps although this machine cannot isolate them. ' +
-        'An app can then do everything you can'
+      'in a private network, run apps even if no sandbox is available. ' + 'Apps then have your full privileges'
     )
-    .option(
-      '--config <file>',
-      "the owner's settings; default owner.json in the data folder. Followed while the worker runs"
-    )
-    .addOption(hidden('--simulate <file>', 'for tests: JSON that replaces what is seen of the machine'))
+    .option('--config <file>', 'settings file, reloaded on change; default: owner.json in the data directory')
+    .addOption(hidden('--simulate <file>', 'for tests: JSON that overrides the machine readings'))
     .addOption(
-      hidden('--crew <n>', 'for large clusters: so many workers in this process, which share its sandboxes').argParser(
+      hidden('--crew <n>', 'for large clusters: run N workers in this process, sharing sandboxes').argParser(
         wholeIn(2, 100)
       )
     )
     .addOption(
-      hidden('--faults <json>', 'for tests: how it misbehaves').argParser(text => JSON.parse(text) as WorkerFaults)
+      hidden('--faults <json>', 'for tests: faults to inject').argParser(text => JSON.parse(text) as WorkerFaults)
     )
     .addOption(hidden('--wait-for-parent', 'load the program, then start at a message from the parent process'))
     .action(run(runWorker))
@@ -112,9 +105,9 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   closeToOthers()
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
-  // loaded here because it is large: --help and errors in options are answered at once
+  // Imported lazily, so that --help and usage errors are instant.
   const { serveWorker } = await import('../../server/api/worker.ts')
-  // the probe's result is kept, so the wait pays for it
+  // The probe is cached, so run it while waiting.
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const dataDir = given.data ?? dataFolder('worker')
   const command = await withOwnCluster(given, dataDir)
@@ -165,7 +158,7 @@ async function runCrew(command: WorkerCommand, count: number): Promise<void> {
 
 const NEWS_MS = 2000
 
-/** Says at the terminal what changes. Returns what ends it. */
+/** Prints status changes to the terminal. Returns a function that stops it. */
 function tellNews(node: WorkerNode, searches: boolean): () => void {
   const news = new WorkerNews()
   const timer = setInterval(() => {
@@ -196,7 +189,7 @@ function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnClust
   }
 }
 
-/** A worker of a local cluster lends everything unless settings are named; any other follows its owner's rules. */
+/** A local-cluster worker has no owner limits unless --config is given. */
 function ownerOptions({ config, profile, simulate }: WorkerCommand): Pick<ServedWorkerOptions, 'ownerSettings'> {
   if (profile === 'local' && config === undefined) return {}
   const known = PROFILES.find(name => name === profile)

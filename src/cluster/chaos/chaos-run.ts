@@ -13,7 +13,7 @@ interface ChaosRun {
   readonly options: ChaosOptions
   /** called for every run of the job */
   readonly prepare: PrepareRequest
-  /** folder for the cluster, whose logs and data stay; without it nothing stays */
+  /** directory in which to keep logs and data; by default they are deleted */
   readonly keep?: string
   readonly onPhase: (text: string) => void
   readonly onJob: (job: JobView) => void
@@ -27,7 +27,7 @@ interface ChaosRun {
  */
 export async function runChaos(run: ChaosRun, signal: AbortSignal): Promise<ChaosReport> {
   const { options, prepare, onPhase } = run
-  onPhase(`starting a coordinator and ${options.workers} workers, each behind a link of its own`)
+  onPhase(`starting a coordinator and ${options.workers} workers, each behind its own proxy`)
   const keeps = run.keep !== undefined
   const cluster = await HostileCluster.open(run.keep ?? (await throwAwayFolder()), options, keeps, signal).catch(
     (error: unknown) => {
@@ -70,7 +70,7 @@ export async function runChaos(run: ChaosRun, signal: AbortSignal): Promise<Chao
   }
 }
 
-/** Once the faults have ended, the job has this long to end as well. */
+/** Time allowed for the job to finish after the last fault. */
 const AFTER_FAULTS_MS = 120_000
 
 /** Follows the job while the faults happen, and after they have ended. The cluster is healed when this resolves. */
@@ -89,7 +89,7 @@ async function followUnderFaults(
     onFault(fault)
   }).then(async () => {
     if (signal.aborted) return
-    onPhase('the faults are over; starting again what they ended')
+    onPhase('the faults are over; restarting stopped nodes')
     await cluster.heal()
   })
   healed.catch(() => clusterBroken.abort())

@@ -5,7 +5,7 @@ import type { JobView } from '../../model/job.ts'
 
 /** A job as a client submits it. */
 export type Request = Readonly<Record<string, unknown>> & { readonly config: Readonly<Record<string, unknown>> }
-/** Uploads what a job needs and returns what to submit. A coordinator keeps nothing of a job that has ended. */
+/** Uploads a job's content and returns the request. Needed per run: a finished job's content is not retained. */
 export type PrepareRequest = (api: Nightshift, signal: AbortSignal) => Promise<Request>
 
 /** The results of a job, compared with those of reference runs. */
@@ -14,7 +14,7 @@ export interface Comparison {
   readonly compared: number
   /** chunks with a wrong result that was accepted */
   readonly wrong: readonly number[]
-  /** chunks whose reference runs differ from each other, so that no result can be called wrong */
+  /** nondeterministic chunks: their reference runs disagree, so they cannot be judged */
   readonly erratic: readonly number[]
   /** whether the assembled output is the same; undefined when one of the runs has none */
   readonly sameOutput?: boolean
@@ -23,8 +23,8 @@ export interface Comparison {
 }
 
 /**
- * Runs a job again on the coordinator alone, and compares chunk by chunk. Where results differ there is a second
- * reference run, to find apps whose results change. When the signal aborts, it returns what it has.
+ * Reruns a job on the coordinator alone and compares each chunk. A mismatch triggers a second reference run to detect
+ * nondeterminism. Returns a partial comparison on abort.
  */
 export async function compareWithReference(
   api: Nightshift,
@@ -75,7 +75,7 @@ async function outputsOf(api: Nightshift, id: string): Promise<string> {
   return JSON.stringify(files.map(({ path, sha256 }) => [path, sha256]).sort())
 }
 
-/** The API returns no more at once. */
+/** The API's maximum page size. */
 const MOST_TASKS = 10_000
 
 export async function tasksOf(api: Nightshift, id: string): Promise<readonly AttemptView[]> {

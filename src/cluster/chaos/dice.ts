@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto'
 
-/** Dice for one part of a plan. How often one part rolls them does not change the others. */
+/** Derives an independent random stream from a seed and a label. */
 export function diceOf(seed: number, part: string): Dice {
   return new Dice(createHash('sha256').update(`${seed} ${part}`).digest().readUInt32LE())
 }
 
 /**
- * Random numbers that a seed repeats, for simulated networks and planned faults: xoshiro128** seeded by splitmix32
- * (Blackman and Vigna 2018). Not for secrets.
+ * Seeded PRNG for simulation and fault plans: xoshiro128** seeded by splitmix32 (Blackman and Vigna 2018). Not
+ * cryptographically secure.
  */
 export class Dice {
   #a: number
@@ -53,7 +53,7 @@ export class Dice {
     return this.fraction() < probability
   }
 
-  /** a whole number, both ends included */
+  /** uniform integer, bounds inclusive */
   whole(least: number, most: number): number {
     return least + Math.floor(this.fraction() * (most - least + 1))
   }

@@ -6,21 +6,21 @@ import type { TurnHook } from '../../node/event-loop.ts'
 import type { WorkerHook } from '../../node/worker-options.ts'
 import type { TaskHook } from '../../worker/task-runner.ts'
 
-/** Faults a worker of a test cluster can have. Without any it is honest. */
+/** Faults to inject into a test worker. */
 export interface WorkerFaults {
-  /** changes every result */
+  /** falsifies every result */
   readonly lie?: boolean
-  /** honest for this many results, then changes every other one */
+  /** returns this many correct results, then falsifies every second one */
   readonly onOff?: number
-  /** takes this much longer for every task, milliseconds */
+  /** delay added to every task */
   readonly slowMs?: number
-  /** share of its tasks that fail: it makes up a failure, or its process ends */
+  /** fraction of tasks that report a fake failure or crash the process */
   readonly flaky?: number
   /** commits to its results and never reveals them */
   readonly secretive?: boolean
 }
 
-/** The hook of one worker with these faults, which crashes where NIGHTSHIFT_CRASH says. */
+/** Builds a worker hook that injects these faults and the NIGHTSHIFT_CRASH crash point. */
 export function faultyWorker(faults: WorkerFaults, random: Random, slots: number): WorkerHook {
   const onTurn = crashHook()
   return { ...taskHook(faults, random, slots), onTurn }
@@ -44,7 +44,7 @@ function taskHook(
 
 type Change = NonNullable<TaskHook['changeResult']>
 
-/** Changes one byte of the result, and commits to that. */
+/** Flips one bit of the result before the commitment. */
 const lie: Change = async (result, blobs, signal) => {
   if (!result.ok) return result
   const [first, ...rest] = result.files
@@ -57,14 +57,14 @@ const lie: Change = async (result, blobs, signal) => {
   return { ...result, files, value: resultHash({ exitCode: 0, files }) }
 }
 
-/** Honest until it may be trusted; from then on every other result is a lie. */
+/** On-off attack: builds reputation first, then falsifies every second result. */
 function lieAfter(honest: number): Change {
   let results = 0
   return async (result, blobs, signal) =>
     ++results > honest && results % 2 === 0 ? await lie(result, blobs, signal) : result
 }
 
-/** Some tasks fail although the app is fine, or take the whole process with them. */
+/** Randomly fails successful tasks or kills the process. */
 function failSome(share: number, random: Random, otherwise: Change | undefined): Change {
   return async (result, blobs, signal) => {
     if (!result.ok || random.fraction() >= share) return (await otherwise?.(result, blobs, signal)) ?? result
@@ -83,7 +83,7 @@ function failSome(share: number, random: Random, otherwise: Change | undefined):
   }
 }
 
-/** Every task takes this much longer. Each slot takes one task at a time. */
+/** Delays every task by `ms`, serially per slot. */
 function slow(ms: number, slots: number): NonNullable<TaskHook['afterRun']> {
   const lanes = Array.from({ length: slots }, () => Promise.resolve())
   let next = 0
@@ -98,9 +98,9 @@ function slow(ms: number, slots: number): NonNullable<TaskHook['afterRun']> {
 }
 
 /**
- * For tests of what survives a crash: NIGHTSHIFT_CRASH=`what:phase[:n[:code]]` ends this process with SIGKILL the n-th
- * time (default the first) a turn takes the event, sends the message or has the effect `what`. With `code` the turn
- * fails with that error instead, as a broken disk or ledger would make it. Undefined when the variable is not set.
+ * Crash injection. NIGHTSHIFT_CRASH=`what:phase[:n[:code]]` sends SIGKILL to this process on the n-th turn (default 1)
+ * with the event, message or effect `what`. With `code`, the turn throws that error instead, simulating a disk or
+ * ledger failure. Undefined if the variable is unset.
  */
 export function crashHook(spec: string | undefined = process.env['NIGHTSHIFT_CRASH']): TurnHook | undefined {
   if (spec === undefined || spec === '') return undefined

@@ -15,12 +15,12 @@ import { Link } from './proxy.ts'
 export interface HostileWorker {
   readonly node: MortalNode
   readonly behaviour: BehaviourName
-  /** its only way to the coordinator */
+  /** its only route to the coordinator */
   readonly link: Link
   partitions: number
 }
 
-/** A coordinator and workers as processes, each worker behind a link of its own that can go wrong. */
+/** A multi-process cluster with a fault-injecting proxy between each worker and the coordinator. */
 export class HostileCluster {
   readonly #dir: string
   readonly #keep: boolean
@@ -35,9 +35,8 @@ export class HostileCluster {
   }
 
   /**
-   * Starts a cluster below `dir`, with the conditions of `options` on its links. When a node does not come up, or the
-   * signal aborts, everything is taken down again.
-   * @param keep logs and data stay when it closes
+   * Starts a cluster under `dir` with the network conditions in `options`. Tears everything down on failure or abort.
+   * @param keep keep logs and data after closing
    */
   static async open(dir: string, options: ChaosOptions, keep: boolean, signal: AbortSignal): Promise<HostileCluster> {
     const network = await localNetwork(dir)
@@ -79,7 +78,7 @@ export class HostileCluster {
     }
   }
 
-  /** The coordinator's API, which has another address after every start. */
+  /** A client for the coordinator, whose address changes on every restart. */
   async api(): Promise<Nightshift> {
     const endpoint = await readEndpoint(this.coordinator.dataDir)
     if (endpoint === undefined)
@@ -87,13 +86,13 @@ export class HostileCluster {
     return new Nightshift(endpoint)
   }
 
-  /** Starts the coordinator again and leads the links to its new port. */
+  /** Restarts the coordinator and points the proxies at its new port. */
   async restartCoordinator(): Promise<void> {
     await this.coordinator.restart()
     for (const { link } of this.workers) link.retarget(portOf(this.coordinator))
   }
 
-  /** Ends every fault: all nodes run, and all links are good. */
+  /** Clears all network faults, and resumes or restarts every node. */
   async heal(): Promise<void> {
     await this.restartCoordinator()
     await Promise.all(
@@ -130,16 +129,16 @@ interface NodeInit {
   readonly logFile: string
 }
 
-/** A killed process must be gone after this time. */
+/** Time allowed for a killed process to exit. */
 const DEATH_MS = 10_000
 
 /**
- * Stops a process, and lets it go on when the shell's input ends. That also happens when this process is killed, so no
- * frozen node is left behind. The shell is detached, because signals of the terminal must not reach it.
+ * Suspends a process until the shell's stdin closes. That also happens if we are killed, so no node stays frozen. The
+ * shell is detached to shield it from terminal signals.
  */
 const FREEZER = 'kill -STOP "$1" && echo frozen && read -r _; kill -CONT "$1"'
 
-/** A node's process that can be killed, frozen, and started again with the same data. It ends with this process. */
+/** A node process that can be killed, frozen and restarted on the same data. Exits with its parent. */
 export class MortalNode {
   readonly #init: NodeInit
   #process: NodeProcess
@@ -149,7 +148,7 @@ export class MortalNode {
   #starting: Promise<void> | undefined
   kills = 0
   freezes = 0
-  /** how often it died without being killed here */
+  /** number of unplanned exits */
   deaths = 0
 
   private constructor(init: NodeInit, process: NodeProcess) {
@@ -177,7 +176,7 @@ export class MortalNode {
     return this.#process.pid
   }
 
-  /** True when it died without being killed here. */
+  /** Whether it exited without being killed or stopped. */
   async isLost(): Promise<boolean> {
     return !this.#isDown && !(await nodeIsRunning(this.#process))
   }
@@ -196,8 +195,8 @@ export class MortalNode {
   }
 
   /**
-   * Starts it again unless it runs.
-   * @throws NS_E_CLUSTER with the end of its log when it does not come up
+   * Restarts the node unless it is running.
+   * @throws NS_E_CLUSTER with the log tail if it fails to start
    */
   async restart(): Promise<void> {
     this.#starting ??= this.#startAgain().finally(() => {

@@ -3,9 +3,9 @@ import { waitForAll } from '../node-process.ts'
 import type { HostileCluster, HostileWorker, MortalNode } from './hostile-cluster.ts'
 import { type ChaosOptions, coordinatorFaultsOf, type PlannedFault, plannedFaults } from './plan.ts'
 
-/** A fault that has happened: planned, or the death of a node that was not killed here. */
+/** A fault that occurred: a planned one, or an unplanned node exit. */
 export interface InflictedFault {
-  /** after the first moment of the faults */
+  /** since fault injection began */
   readonly atMs: number
   readonly node: string
   readonly kind: PlannedFault['kind'] | 'death'
@@ -13,13 +13,12 @@ export interface InflictedFault {
   readonly directions?: readonly string[]
 }
 
-/** Nodes that may die by themselves are checked this often. */
+/** Polling interval for crashed nodes. */
 const CHECK_INTERVAL_MS = 300
 
 /**
- * Does to a cluster what the seed plans, until the signal aborts; then the last faults end. Nodes that die by
- * themselves, as flaky ones do, are started again.
- * @throws NS_E_CLUSTER when a node does not come up again
+ * Injects the seeded fault plan until the signal aborts, then reverts the active faults. Restarts nodes that crash.
+ * @throws NS_E_CLUSTER if a restart fails
  */
 export async function inflictFaults(
   cluster: HostileCluster,
@@ -106,7 +105,7 @@ function inflicterOf(worker: HostileWorker): Inflict {
   }
 }
 
-/** False when the signal cut it short. */
+/** False if aborted. */
 async function slept(ms: number, signal: AbortSignal): Promise<boolean> {
   return await delay(ms, true, { signal }).catch(() => false)
 }

@@ -6,31 +6,31 @@ import type { Direction, LinkConditions } from './proxy.ts'
 export type Cast = Readonly<Record<Exclude<BehaviourName, 'honest'>, number>>
 
 export interface ChaosOptions {
-  /** the same seed plans the same faults in the same order; their exact times depend on the machine */
+  /** determines the faults and their order; exact timing depends on the machine */
   readonly seed: number
   readonly workers: number
   readonly cast: Cast
-  /** how often the coordinator is killed and started again */
+  /** number of coordinator kills and restarts */
   readonly coordinatorKills: number
   /** between every worker and the coordinator, each way */
   readonly latencyMs: number
   readonly jitterMs: number
   /** bytes per second, each way; 0 means no limit */
   readonly bandwidth: number
-  /** of each connection */
+  /** per connection */
   readonly resetsPerMinute: number
   /** the faults end after this time, or with the job */
   readonly durationMs: number
 }
 
-/** A planned fault that hurts a node from outside. */
+/** A fault applied to a node externally. */
 export interface PlannedFault {
   readonly kind: 'partition' | 'kill' | 'freeze'
-  /** after the end of the fault before */
+  /** delay after the previous fault ends */
   readonly waitMs: number
-  /** until the node may go on */
+  /** duration of the fault */
   readonly lastsMs: number
-  /** in which a partition loses everything */
+  /** directions in which a partition drops traffic */
   readonly directions: readonly Direction[]
 }
 
@@ -39,10 +39,10 @@ const KINDS: Partial<Record<BehaviourName, PlannedFault['kind']>> = {
   killed: 'kill',
   frozen: 'freeze'
 }
-/** The first fault comes soon, while the job surely runs. */
+/** The first fault comes early, while the job is still running. */
 const FIRST_MS = [500, 3000] as const
 const BETWEEN_MS = [3000, 10_000] as const
-/** A lease lasts 10 s: some faults end before it, others after. */
+/** Duration ranges, chosen so that some faults outlast the 10 s lease. */
 const LASTS_MS: Readonly<Record<PlannedFault['kind'], readonly [number, number]>> = {
   partition: [2000, 15_000],
   kill: [0, 4000],
@@ -64,7 +64,7 @@ export function conditionsOf({ latencyMs, jitterMs, bandwidth, resetsPerMinute }
   return { forth: way, back: way, resetsPerMinute }
 }
 
-/** An endless plan for a worker that is hurt from outside; for any other it is empty. */
+/** An infinite fault schedule, or an empty one if the behaviour has no external faults. */
 export function* plannedFaults(seed: number, name: string, behaviour: BehaviourName): Generator<PlannedFault, void> {
   const kind = KINDS[behaviour]
   if (kind !== undefined) yield* faults(diceOf(seed, name), kind)

@@ -8,21 +8,21 @@ export type Direction = 'forth' | 'back'
 export interface LinkConditions {
   readonly forth: Conditions
   readonly back: Conditions
-  /** of each connection, at random times */
+  /** per connection, at random times */
   readonly resetsPerMinute: number
 }
 
 interface LinkFigures {
   readonly connections: number
   readonly resets: number
-  /** bytes that got through, by direction */
+  /** bytes delivered, by direction */
   readonly passed: Readonly<Record<Direction, number>>
   readonly swallowed: number
-  /** most bytes that were on the way at once in one direction of one connection */
+  /** peak bytes in flight in one direction of one connection */
   readonly peak: number
 }
 
-/** At once; more are refused. */
+/** Further concurrent connections are refused. */
 const MAX_CONNECTIONS = 64
 
 export const UNTROUBLED: Conditions = { latencyMs: 0, jitterMs: 0, bandwidth: 0 }
@@ -39,8 +39,8 @@ interface Connection {
 }
 
 /**
- * A TCP proxy on loopback that can be as bad as a real network: late, slow, cut off, or partitioned in one direction or
- * both. It buffers at most 2 MiB per connection; then the sender has to wait.
+ * A loopback TCP proxy that injects latency, bandwidth limits, resets and one- or two-way partitions. Buffers at most
+ * 2 MiB per connection, then applies backpressure.
  */
 export class Link {
   readonly #server: Server
@@ -59,7 +59,7 @@ export class Link {
     server.on('connection', socket => this.#accept(socket))
   }
 
-  /** Listens on a free port of loopback and forwards to the port `target`. The dice decide on jitter and resets. */
+  /** Listens on a free loopback port and forwards to port `target`. The PRNG drives jitter and resets. */
   static async open(target: number, dice: Dice): Promise<Link> {
     const server = createServer({ allowHalfOpen: true, noDelay: true })
     const link = new Link(server, target, dice)
@@ -72,7 +72,7 @@ export class Link {
     return (this.#server.address() as AddressInfo).port
   }
 
-  /** Local ports of the connections to the target. Any other connection to it does not go through this link. */
+  /** Source ports of the proxied connections, for detecting any that bypass the proxy. */
   get outgoing(): readonly number[] {
     return [...this.#connections].flatMap(({ far }) => far.localPort ?? [])
   }
@@ -91,30 +91,30 @@ export class Link {
     }
   }
 
-  /** Leads new connections to another port, after the target was started again. */
+  /** Routes new connections to another port after the target restarts. */
   retarget(port: number): void {
     this.#target = port
   }
 
-  /** Changes the conditions for new data; data on its way arrives as planned. */
+  /** Changes the conditions for new data. Data in flight is unaffected. */
   set(conditions: LinkConditions): void {
     this.#conditions = conditions
     for (const connection of this.#connections) this.#drawReset(connection)
   }
 
-  /** Loses everything sent in these directions, also the end of a connection. Neither side is told. */
+  /** Silently drops all traffic in these directions, including connection closes. */
   partition(...directions: readonly Direction[]): void {
     for (const direction of directions) this.#cut.add(direction)
   }
 
-  /** Ends a partition. Connections that lost bytes are reset, because no stream can go on with a hole. */
+  /** Ends a partition. Connections that lost bytes are reset, because a TCP stream cannot have gaps. */
   mend(): void {
     this.#cut.clear()
     for (const connection of [...this.#connections])
       if (connection.forth.torn || connection.back.torn) this.#drop(connection)
   }
 
-  /** Makes the link a good one. */
+  /** Clears all faults. */
   heal(): void {
     this.set(CALM)
     this.mend()
@@ -179,7 +179,7 @@ export class Link {
     this.#drop(connection)
   }
 
-  /** Resets both sides and loses the data on its way. */
+  /** Resets both sides and discards data in flight. */
   #drop(connection: Connection): void {
     if (!this.#connections.delete(connection)) return
     clearTimeout(connection.timer)
@@ -191,24 +191,24 @@ export class Link {
     }
     this.#past.forth += forth.passed
     this.#past.back += back.passed
-    // a socket that still connects is reset as soon as it has: a mere end would leave the target waiting half-open
+    // A connecting socket is reset once connected. A plain end() would leave the target half-open.
     for (const socket of [near, far]) socket.resetAndDestroy()
   }
 }
 
-/** What a link does to the data of one direction. */
+/** Network conditions in one direction. */
 interface Conditions {
-  /** least delay of every byte */
+  /** minimum delay */
   readonly latencyMs: number
-  /** most random delay on top of it; the order is kept */
+  /** maximum additional random delay; order is preserved */
   readonly jitterMs: number
   /** bytes per second; 0 means no limit */
   readonly bandwidth: number
 }
 
-/** With this much on its way in one direction of one connection, the link reads no more from the sender. */
+/** High-water mark per direction and connection, at which the sender is paused. */
 export const PIPE_BYTES = 1024 * 1024
-/** With limited bandwidth, data is sent in pieces of at most this size, so that it flows evenly. */
+/** Maximum segment size under a bandwidth limit, to smooth the flow. */
 const PIECE_BYTES = 16 * 1024
 
 interface Waiting {
@@ -224,25 +224,25 @@ interface PipeInit {
   readonly conditions: () => Conditions
   /** in [0, 1), for jitter */
   readonly fraction: () => number
-  /** true while everything that comes is lost */
+  /** true while traffic is being dropped */
   readonly swallows: () => boolean
 }
 
-/** One direction of a connection: data of `from` reaches `to` late, in order, and not too fast. */
+/** One direction of a connection: forwards data in order, delayed and rate-limited. */
 class Pipe {
   readonly #init: PipeInit
   readonly #waiting: Waiting[] = []
   #queued = 0
   #lastDue = 0
-  /** when the line is free for the next piece */
+  /** earliest time at which the next segment can be sent */
   #free = 0
   #timer: NodeJS.Timeout | undefined
   #full = false
-  /** most bytes that were ever on the way at once */
+  /** peak bytes in flight */
   peak = 0
   passed = 0
   swallowed = 0
-  /** something was lost: a stream with a hole can never go on */
+  /** data was dropped, so the stream cannot continue */
   torn = false
 
   constructor(init: PipeInit) {

@@ -31,7 +31,7 @@ export interface ChaosReport {
 /** `right`: the output is right and the ledger balances. `wrong`: a wrong result was accepted. */
 export interface ChaosVerdict {
   readonly end: 'right' | 'wrong' | 'job-failed' | 'error'
-  /** the worst comes first */
+  /** most severe first */
   readonly reasons: readonly string[]
 }
 
@@ -95,7 +95,7 @@ export interface WorkerRow {
   readonly name: string
   readonly peer: string
   readonly behaviour: BehaviourName
-  /** attempts it took */
+  /** accepted attempts */
   readonly run: number
   readonly verified: number
   readonly rejected: number
@@ -147,11 +147,11 @@ export async function workerRows(
 interface LedgerCheck {
   readonly entries: number
   readonly issued: string
-  /** what is wrong, as sentences */
+  /** human-readable inconsistencies */
   readonly problems: readonly string[]
 }
 
-/** The last receipts have this long to be countersigned. */
+/** Time allowed for the last receipts to be countersigned. */
 const AGREEMENT_MS = 45_000
 const POLL_MS = 250
 

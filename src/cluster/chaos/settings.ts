@@ -24,7 +24,7 @@ export interface ChaosSettings {
 /** Workers without any fault, when the number of workers is not given. */
 const HONEST_WORKERS = 2
 
-/** The faults when none is named. */
+/** Used when no fault option is given. */
 const USUAL_FAULTS = {
   liars: 1,
   flaky: 1,

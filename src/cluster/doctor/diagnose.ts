@@ -55,13 +55,13 @@ async function findingsOf(...checks: readonly Promise<readonly Finding[]>[]): Pr
   return (await Promise.all(checks.map(async check => await check.catch(asFinding)))).flat()
 }
 
-/** Folders in which a node was started before; without any, the one of a future worker. */
+/** Data directories that a node has used, or else the default worker directory. */
 function usedFolders(): readonly string[] {
   const used = nodeFolders().filter(folder => existsSync(join(folder, 'identity.key')))
   return used.length > 0 ? used : [dataFolder('worker')]
 }
 
-/** A running node tells most itself; of one that does not run only its folder can be checked. */
+/** Queries the node if it is running, and checks its data directory either way. */
 async function checkNode(dataDir: string): Promise<readonly Finding[]> {
   const { findings, pid } = await askNode(dataDir)
   return [...findings, ...(await checkFolder(dataDir)), ...(await checkOpenFiles(pid))]
@@ -81,7 +81,7 @@ async function askNode(dataDir: string): Promise<{ readonly findings: readonly F
       findings: await notRunning(
         dataDir,
         `the node of ${dataDir} crashed or was killed`,
-        'start it again: it goes on where it was. ' +
+        'start it again: it resumes where it stopped. ' +
           'Its log, or "journalctl --user -u nightshift-worker", says how it ended'
       )
     }

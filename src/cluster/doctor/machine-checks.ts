@@ -18,16 +18,16 @@ import { formatBytes } from '../../util/format.ts'
 import os from 'node:os'
 
 const GIB = 1024 ** 3
-/** A node syncs before every promise it makes. Slower than this, results and payments wait for the disk. */
+/** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
 const SYNCS = 5
 const FOLDER_REMEDY = 'make it writable for this user, or choose another with --data'
-/** A coordinator needs a socket for each peer, and files for its database. */
+/** A coordinator needs a socket per peer, plus its database files. */
 const FEW_FILES = 4096
-/** Above this share of the limit, connections will soon fail. */
+/** Above this fraction of the file descriptor limit, connections will soon fail. */
 const MOST_USED = 0.8
 
-/** Checks that the data folder can be written, how fast it syncs, and how much space is free. */
+/** Checks the data directory for write access, fsync latency and free space. */
 export async function checkFolder(folder: string): Promise<readonly Finding[]> {
   const nearest = nearestExisting(folder)
   if (nearest !== folder) {
@@ -36,20 +36,24 @@ export async function checkFolder(folder: string): Promise<readonly Finding[]> {
       () => false
     )
     const found = writable
-      ? note('DATA_FOLDER', `there is no data folder ${folder} yet: a node makes it when it starts`)
-      : broken('DATA_FOLDER', `the data folder ${folder} is not there, and cannot be made in ${nearest}`, FOLDER_REMEDY)
+      ? note('DATA_FOLDER', `there is no data directory ${folder} yet: a node makes it when it starts`)
+      : broken(
+          'DATA_FOLDER',
+          `the data directory ${folder} is not there, and cannot be made in ${nearest}`,
+          FOLDER_REMEDY
+        )
     return [found, await space(nearest)]
   }
   const syncs = await timeSyncs(folder)
   if (typeof syncs === 'string')
-    return [broken('DATA_FOLDER', `the data folder ${folder} cannot be written: ${syncs}`, FOLDER_REMEDY)]
+    return [broken('DATA_FOLDER', `the data directory ${folder} cannot be written: ${syncs}`, FOLDER_REMEDY)]
   return [
     ok('DATA_FOLDER', folder),
     syncs > SLOW_SYNC_MS
       ? warning(
           'DISK_SLOW',
           `a synced write takes ${syncs.toFixed(1)} ms (median of ${SYNCS})`,
-          'put the data folder on an SSD or a local disk: results and payments wait for these writes'
+          'put the data directory on an SSD or a local disk: results and payments wait for these writes'
         )
       : ok('DISK_SYNC', `a synced write takes ${syncs.toFixed(1)} ms`),
     await space(folder)
@@ -62,7 +66,7 @@ function nearestExisting(folder: string): string {
   return existsSync(path) || dirname(path) === path ? folder : nearestExisting(dirname(path))
 }
 
-/** The median time of a few synced writes in milliseconds, or the reason why they failed. */
+/** Median latency of synced writes in milliseconds, or an error message. */
 async function timeSyncs(folder: string): Promise<number | string> {
   const file = join(folder, `.doctor-${process.pid}`)
   try {
@@ -87,7 +91,7 @@ async function timeSyncs(folder: string): Promise<number | string> {
 
 async function space(folder: string): Promise<Finding> {
   const free = await freeBytes(folder)
-  const remedy = 'make room on that disk, or move the data folder with --data'
+  const remedy = 'free space on that disk, or move the data directory with --data'
   if (free < RESERVE_BYTES)
     return broken('DISK_FULL', `${formatBytes(free)} are free for ${folder}: the database may fail to write`, remedy)
   return free < GIB
@@ -95,7 +99,7 @@ async function space(folder: string): Promise<Finding> {
     : ok('DISK_SPACE', `${formatBytes(free)} are free`)
 }
 
-/** Checks how many files a running node has open, or how many a node could open. */
+/** Checks the file descriptor limit and, for a running node, its usage. */
 export async function checkOpenFiles(pid: number | undefined): Promise<readonly Finding[]> {
   if (process.platform !== 'linux') return []
   const folder = `/proc/${pid ?? 'self'}`
@@ -109,11 +113,11 @@ export async function checkOpenFiles(pid: number | undefined): Promise<readonly 
   return [limit < FEW_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
 }
 
-/** Apps and the node need about this much. */
+/** Approximate minimum for a node and its apps. */
 const LITTLE_MEMORY_MIB = 768
 const ENGINE_MS = 10_000
 
-/** Checks what every node needs of its machine. */
+/** Checks the Node version, sandbox, container support and capacity. */
 export async function checkMachine(): Promise<readonly Finding[]> {
   return [nodeVersion(), ...(await Promise.all([isolation(), containers(), capacity()])).flat()]
 }
@@ -141,7 +145,7 @@ async function isolation(): Promise<Finding> {
   )
 }
 
-/** Containers need an engine only for the internet and other runtimes. */
+/** A container engine is needed only for egress and alternative OCI runtimes. */
 async function containers(): Promise<readonly Finding[]> {
   const socket = findSocket()
   const runsDirectly = (await detectIsolation()) === 'namespaces'
@@ -164,7 +168,7 @@ async function containers(): Promise<readonly Finding[]> {
         note(
           'ENGINE',
           `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
-          'nothing, unless apps need the internet: then see that this user may use its socket'
+          'nothing, unless apps need the internet: then give this user access to its socket'
         ),
         ...(await exposure())
       ]
@@ -172,7 +176,7 @@ async function containers(): Promise<readonly Finding[]> {
       broken(
         'ENGINE',
         `the container engine at ${socket} does not work: ${errorMessage(error)}`,
-        'start the engine and see that this user may use its socket; or run the worker with --no-containers'
+        'start the engine and give this user access to its socket; or run the worker with --no-containers'
       )
     ]
   }
@@ -200,15 +204,15 @@ async function capacity(): Promise<readonly Finding[]> {
     limited
       ? note(
           'CAPACITY',
-          `this process may use ${has}: its cgroup or affinity says so, and no more is offered`,
-          'if that is not meant, raise the limits of the container or service it runs in'
+          `this process may use ${has}: limited by its cgroup or CPU affinity`,
+          'if that is unintended, raise the limits of the container or service it runs in'
         )
       : ok('CAPACITY', has),
     memoryAvailableMiB < LITTLE_MEMORY_MIB
       ? warning(
           'MEMORY_LOW',
           `${memoryAvailableMiB} MiB of memory are free: apps will fail for lack of it`,
-          'end other programs, or raise the memory limit'
+          'close other programs, or raise the memory limit'
         )
       : ok('MEMORY_FREE', `${memoryAvailableMiB} MiB of memory are free`),
     ...(driverless
@@ -228,12 +232,12 @@ async function capacity(): Promise<readonly Finding[]> {
   ]
 }
 
-/** `broken`: something does not work. `warning`: it works, but worse or not for long. `note`: worth knowing. */
+/** `broken`: not working. `warning`: degraded or about to fail. `note`: informational. */
 export type Severity = 'ok' | 'note' | 'warning' | 'broken'
 
-/** What one check of `nightshift doctor` found, and what to do about it. */
+/** The result of one `nightshift doctor` check. */
 export interface Finding {
-  /** stable, for programs */
+  /** stable, machine-readable identifier */
   readonly code: string
   readonly severity: Severity
   readonly text: string

@@ -11,7 +11,7 @@ import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-
 import { formatDuration, formatTime, present, reasonText } from '../../util/format.ts'
 import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
 
-/** The answer of `GET /v1/computing/reachability`, as far as it is needed here. */
+/** The fields of `GET /v1/computing/reachability` used here. */
 export interface DialResult extends Pick<Reachability, 'dialable'> {
   readonly addresses?: readonly {
     readonly address: string
@@ -21,7 +21,7 @@ export interface DialResult extends Pick<Reachability, 'dialable'> {
   readonly relay?: unknown
 }
 
-/** A worker dials out itself, but workers must reach a coordinator. */
+/** Only a coordinator must be dialable; workers connect outbound. */
 export function checkReachability(
   { dialable, addresses = [], relay }: DialResult,
   role: 'coordinator' | 'worker'
@@ -44,9 +44,10 @@ export function checkReachability(
   if (role === 'worker')
     return note(
       'NOT_DIALABLE',
-      `${text}; a worker dials out itself, so it works all the same${hasRelay ? ', and a relay leads to it' : ''}`
+      `${text}; a worker dials out itself, so this is harmless${hasRelay ? ', and it has a relay' : ''}`
     )
-  if (hasRelay) return note('NOT_DIALABLE', `${text}; a relay leads to it`, 'forward its port for faster transfers')
+  if (hasRelay)
+    return note('NOT_DIALABLE', `${text}; it is reachable through a relay`, 'forward its port for faster transfers')
   return broken(
     'NOT_DIALABLE',
     text,
@@ -54,18 +55,18 @@ export function checkReachability(
   )
 }
 
-/** Peers this node was told to stay connected to, and is not. */
+/** Warns about configured peers that are not connected. */
 export function checkUnreached(unreached: readonly UnreachedPeer[], now: number): readonly Finding[] {
   return unreached.map(peer =>
     warning(
       'PEER_UNREACHED',
       unreachedText(peer, now),
-      peer.remedy ?? 'see that the node there runs and that its address is right'
+      peer.remedy ?? 'check that the node there runs and that its address is right'
     )
   )
 }
 
-/** Nodes need no common clock, but schedules, receipts and certificates of registries do. */
+/** The protocol tolerates clock skew, but schedules, receipts and TLS certificates do not. */
 const MOST_DRIFT_MS = 5000
 
 /** Compares this machine's clock with the median of its peers' clocks. */
@@ -78,13 +79,13 @@ export function checkClock(peers: readonly PeerIntroduction[]): Finding {
       peers.length === 0 ? 'no peer is connected to compare the clock with' : 'no connected peer tells the time'
     )
   const whose =
-    `${known.length === 1 ? 'that of the one peer' : `the middle of ${known.length} peers' clocks`} ` + 'connected'
+    `${known.length === 1 ? 'that of the one peer' : `the median of ${known.length} peers' clocks`} ` + 'connected'
   if (Math.abs(aheadMs) <= MOST_DRIFT_MS)
     return ok('CLOCK', `its clock is within ${(Math.abs(aheadMs) / 1000).toFixed(1)} s of ${whose}`)
   return warning(
     'CLOCK_DRIFT',
     `this machine's clock is ${formatDuration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'behind' : 'ahead of'} ${whose}`,
-    'let the network set it: "timedatectl set-ntp true"; if this clock is right, the peers\' clocks are wrong'
+    'enable NTP: "timedatectl set-ntp true"; if this clock is right, the peers\' clocks are wrong'
   )
 }
 
@@ -153,11 +154,11 @@ export function checkCoordinator({ condition, workers, away }: CoordinatorStatus
 
 function checkAway(machine: AwayMachine, now: number): Finding {
   const text = `a machine is away: ${machineAwayText(machine, now)}`
-  const remedy = 'see that it is on and that "nightshift service status" there says that its worker runs'
+  const remedy = 'check that it is on and that "nightshift service status" there says that its worker runs'
   return machine.own ? warning('MACHINE_AWAY', text, remedy) : note('MACHINE_AWAY', text, remedy)
 }
 
-/** What stops a running worker from working, or slows it. */
+/** Checks for anything that blocks or limits a running worker. */
 export function checkWorker(status: WorkerStatus, hasJoined = false): readonly Finding[] {
   const { platforms } = status
   return [
@@ -177,7 +178,7 @@ function checkOwnerRules({ reason, state, until }: WorkerStatus): Finding {
       ? '"nightshift node resume" lets it work again'
       : 'if you do not want that, see "nightshift config list" and change it with "nightshift config set"'
   return state === 'reduced'
-    ? note('OWNER_LIMITS', `works with less than all: ${text}`, remedy)
+    ? note('OWNER_LIMITS', `runs at reduced capacity: ${text}`, remedy)
     : warning('OWNER_STOPS', `takes no work: ${text}`, remedy)
 }
 
@@ -191,7 +192,7 @@ function checkCoordinators({ coordinators }: WorkerStatus, hasJoined: boolean): 
           'no coordinator to work for is connected',
           hasJoined
             ? 'run "nightshift up" on the first machine, and check that it can be reached from here'
-            : 'name one with --peer, and see that its address can be reached from here'
+            : 'name one with --peer, and check that its address can be reached from here'
         ),
     ...coordinators.flatMap(({ peer, rejection }) =>
       rejection === undefined
@@ -207,7 +208,7 @@ function checkCoordinators({ coordinators }: WorkerStatus, hasJoined: boolean): 
   ]
 }
 
-/** Checks the owner's settings of a worker that does not run: whether they are valid, and allow work now. */
+/** Checks that a stopped worker's settings are valid and would allow work now. */
 export async function checkOwnerFile(dataDir: string, now: number): Promise<readonly Finding[]> {
   try {
     const rules = await readOwnerRules(ownerFile(dataDir))
@@ -222,11 +223,11 @@ export async function checkOwnerFile(dataDir: string, now: number): Promise<read
   }
 }
 
-/** One round of one auction in a worker's memory. */
+/** An auction round as recorded by a worker. */
 export type SeenAuction = Pick<AuctionView, 'at' | 'state' | 'reason' | 'lostOn'>
 
 const HOUR_MS = 3_600_000
-/** Fewer auctions than this say little about a price. */
+/** Minimum sample size for an auction finding. */
 const LEAST_AUCTIONS = 3
 
 /** Remedies by the term of the score on which auctions were lost. */
@@ -234,14 +235,14 @@ const AUCTION_REMEDIES: Readonly<Record<string, string>> = {
   price: 'ask for less with "nightshift config set price.level", if it is worth it to you',
   time:
     'others are expected to finish sooner: ' +
-    'more --slots do not help, faster cores and a faster line do; a lower price makes up for it',
+    'more --slots do not help, faster cores and a faster network do; a lower price makes up for it',
   failure:
-    'tasks that were begun here often did not end: ' +
+    'tasks on this worker often did not finish: ' +
     'keep the worker running while it has work, and see its log for what failed',
   executions: 'results of others need fewer checks: that improves with every result of this worker that is found right'
 }
 
-/** Sums up the last hour, with a finding for each term that lost many auctions and each reason that prevented bids. */
+/** Summarizes the last hour, with a finding for each frequent cause of losing or not bidding. */
 export function checkAuctions(all: readonly SeenAuction[], now: number): readonly Finding[] {
   const seen = all.filter(({ at }) => at > now - HOUR_MS)
   if (seen.length === 0)

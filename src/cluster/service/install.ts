@@ -59,7 +59,7 @@ export async function configuredRoles(): Promise<ServiceRole[]> {
   if (roles.length === 0)
     throw new NightshiftError(
       'NS_E_USAGE',
-      'neither "nightshift up" nor "nightshift join" has put this machine to work',
+      'neither "nightshift up" nor "nightshift join" has been run on this machine',
       { remedy: 'run one of them first, or say what to install: nightshift service install worker' }
     )
   return roles
@@ -77,13 +77,13 @@ export async function installService(
   await manager.check()
   for (const program of [process.execPath, PROGRAM_FOLDER]) await checkLasting(program)
   const dataDir = dataFolderIn(spec.command, role)
-  // a node that was started in the background goes on as the service
+  // The service takes over from a background node.
   if ((await readOwnCluster(dataDir)) !== undefined && (await otherHolder(role, dataDir, await manager.state(role))))
     await stopBackgroundNode(role, dataDir)
   const isSame = (await installedFile(manager, role)) === text
   const { active, pid } = isSame ? await manager.state(role) : { active: false }
   if (!isSame) {
-    // by the umask, a group could swap the service, and the settings beside it
+    // With a permissive umask, the group could replace the unit and the settings next to it.
     await mkdir(dirname(file), { recursive: true, mode: 0o700 })
     // the URL of a proxy may contain a password
     await replaceFile(file, text, { mode: 0o600 })

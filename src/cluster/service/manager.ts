@@ -19,23 +19,23 @@ export interface ServiceState {
   readonly active: boolean
   readonly failed: boolean
   readonly text: string
-  /** starts after a failure since it was started by hand or at boot; 0 where the system does not count */
+  /** automatic restarts since the last manual start or boot; 0 if not tracked */
   readonly restarts: number
   readonly pid?: number
 }
 
-/** The system's program that keeps services running. */
+/** Adapter for systemd or launchd. */
 export interface ServiceManager {
   readonly file: (role: ServiceRole) => string
-  /** content of that file */
+  /** renders the unit file */
   readonly text: (spec: ServiceSpec) => string
-  /** the words of the command in that content */
+  /** parses the argv from a unit file */
   readonly command: (text: string) => readonly string[]
   /** @throws NS_E_CONFIG when the manager does not answer */
   readonly check: () => Promise<void>
-  /** reads the file, and starts the node after every login or boot from now on */
+  /** loads the unit and enables it at login or boot */
   readonly enable: (role: ServiceRole) => Promise<unknown>
-  /** starts the node now, also when it runs already */
+  /** starts or restarts the node */
   readonly restart: (role: ServiceRole) => Promise<unknown>
   /** stops the node until the next login or boot */
   readonly stop: (role: ServiceRole) => Promise<unknown>
@@ -44,7 +44,7 @@ export interface ServiceManager {
   /** called after the file was removed */
   readonly forget: () => Promise<unknown>
   readonly state: (role: ServiceRole) => Promise<ServiceState>
-  /** the command that prints the end of its log */
+  /** the command that tails the log */
   readonly logs: (role: ServiceRole, lines: number, follow: boolean) => readonly [program: string, ...args: string[]]
 }
 
@@ -154,7 +154,7 @@ function launchdDomain(): string {
   return `gui/${userInfo().uid}`
 }
 
-/** Starting a service waits until its program runs, stopping it until it has drained. */
+/** Starting blocks until the exec, and stopping until the node has drained. */
 const PROGRAM_TIMEOUT_MS = 120_000
 
 export async function programOutput(program: string, ...args: readonly string[]): Promise<string> {
@@ -163,12 +163,12 @@ export async function programOutput(program: string, ...args: readonly string[])
     return (await promisify(execFile)(program, [...args], options)).stdout
   } catch (error) {
     throw new NightshiftError('NS_E_CONFIG', `"${[program, ...args].join(' ')}" failed: ${reasonOf(error)}`, {
-      remedy: 'its message tells what is wrong; "nightshift service install --dry-run worker" prints the service'
+      remedy: 'see the error above; "nightshift service install --dry-run worker" prints the service'
     })
   }
 }
 
-/** The last line that the program printed, else why it could not run. */
+/** The last line of stderr, or else the spawn error. */
 function reasonOf(error: unknown): string {
   const { stderr, code, message } = error as {
     readonly stderr?: string

@@ -9,17 +9,16 @@ import { removeFile } from '../../fs/remove-tree.ts'
 import { managerHere, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
 
-/** Why a service does not run. */
+/** Why a service is not running. */
 interface Trouble {
   readonly kind: 'trouble'
   readonly why: string
   readonly remedy: string
 }
 
-/** What came of a start. */
 export type StartOutcome =
   | { readonly kind: 'runs'; readonly pid: number }
-  /** it has not failed, and does not answer yet */
+  /** still starting: neither failed nor responding */
   | { readonly kind: 'starts' }
   | Trouble
 
@@ -41,7 +40,7 @@ export function dataFolderIn(command: readonly string[], role: ServiceRole): str
   return given?.replace(/^--data=/, '') ?? dataFolder(role)
 }
 
-/** Why a service could not use its data folder: a node that is not its own runs there. */
+/** Detects a node other than the service's own running on its data directory. */
 export async function otherHolder(
   role: ServiceRole,
   dataDir: string,
@@ -49,7 +48,7 @@ export async function otherHolder(
 ): Promise<Trouble | undefined> {
   const endpoint = await readEndpoint(dataDir).catch(() => undefined)
   if (endpoint === undefined || endpoint.pid === pid) return undefined
-  // what a node that crashed left behind does not answer
+  // The endpoint file may be stale after a crash.
   const answers = await new ApiClient(endpoint, 'node').get('/v1/computing/status').then(
     () => true,
     () => false
@@ -65,7 +64,7 @@ export async function otherHolder(
   }
 }
 
-/** Longest wait for a node that was started, milliseconds; its first start prepares the sandboxes. */
+/** Startup timeout. The first start also prepares the sandboxes. */
 const START_MS = 60_000
 const LOOK_MS = 250
 
@@ -84,10 +83,10 @@ export async function startService(manager: ServiceManager, role: ServiceRole, d
   return { kind: 'starts' }
 }
 
-/** Lines of the log in which the reason is looked for. */
+/** Log lines searched for the cause of a failure. */
 const LOOKED_AT = 200
 
-/** The last error that the node of a service ended with. */
+/** The last error in the service's log. */
 export async function troubleOf(manager: ServiceManager, role: ServiceRole): Promise<Trouble> {
   const log = await programOutput(...manager.logs(role, LOOKED_AT, false)).catch(() => '')
   const last = lastErrorIn(log)
@@ -98,7 +97,7 @@ export async function troubleOf(manager: ServiceManager, role: ServiceRole): Pro
   }
 }
 
-/** The manager that has a service for the node of this data folder; undefined when there is no such service. */
+/** The service manager, if a service is installed for this data directory. */
 export async function managerOf(role: ServiceRole, dataDir: string): Promise<ServiceManager | undefined> {
   let manager: ServiceManager
   try {

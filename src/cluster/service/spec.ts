@@ -46,7 +46,7 @@ export async function serviceSpec(
       ...args,
       ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
     ],
-    // it must hide those of the other nodes from apps, too
+    // The node needs the other nodes' directories too, to hide them from apps.
     env: { ...foldersByVariable(), ...Object.fromEntries(inherited) },
     host: homeSharing() === 'none' ? undefined : hostname(),
     memoryMax,
@@ -59,7 +59,7 @@ export async function serviceSpec(
 
 const PATH_OPTIONS = ['--data', '--config', '--network-key', '--tls-cert', '--tls-key']
 
-/** A service starts in another folder than this command. */
+/** A service has a different working directory. */
 function withAbsolutePaths(options: readonly string[]): readonly string[] {
   return options.map((option, i) => {
     if (PATH_OPTIONS.includes(options[i - 1] ?? '')) return resolve(option)

@@ -6,11 +6,11 @@ export interface ServiceSpec {
   readonly role: ServiceRole
   /** program and arguments, with absolute paths */
   readonly command: readonly string[]
-  /** a service has none of the variables of the shell that installed it */
+  /** a service does not inherit the installing shell's environment */
   readonly env: Readonly<Record<string, string>>
-  /** most memory of the node and its sandboxes, as systemd writes it, e.g. `90%` or `8G` */
+  /** memory limit of the node and its sandboxes in systemd syntax, e.g. `90%` or `8G` */
   readonly memoryMax: string
-  /** longest time a stop may take */
+  /** stop timeout */
   readonly stopSeconds: number
   /** the only machine that may start it, where several read the same home directory */
   readonly host?: string
@@ -18,17 +18,16 @@ export interface ServiceSpec {
   readonly namespaces: boolean
   /** bubblewrap is installed set-uid, so the service must be allowed new privileges */
   readonly setuidBwrap: boolean
-  /** version; 0 where there is none */
+  /** systemd version; 0 if absent */
   readonly systemd: number
 }
 
-/** The first version of systemd that can wait longer from restart to restart. */
+/** First systemd version with restart backoff. */
 const RESTART_STEPS = 254
 
 /**
- * A systemd unit. The node's runners are in its control group, so the memory limit counts for all together. Containers
- * and programs can have groups outside of it, and are held only in that the node lends no more. The node's
- * keys and tokens stay in the data folder.
+ * Renders a systemd unit. Runners share the node's cgroup and its memory limit. Containers and host programs may run
+ * in other cgroups, bounded only by what the node offers. Keys and tokens stay in the data directory.
  */
 export function systemdUnit({
   role,
@@ -46,33 +45,33 @@ export function systemdUnit({
     Unit: [
       `Description=Nightshift ${role}${worker ? ': lends this machine to batch work' : ''}`,
       ...(host === undefined ? [] : [`ConditionHost=${host}`]),
-      // a full disk or a lost network may take a night to come back: never give up
+      // Never stop restarting: a full disk or network outage may last all night.
       'StartLimitIntervalSec=0'
     ],
     Service: [
       'Type=exec',
-      // only here a dollar sign would begin a variable
+      // Only ExecStart expands "$".
       `ExecStart=${command.map(quoted).join(' ').replaceAll('$', '$$$$')}`,
       ...Object.entries(env).map(([name, value]) => `Environment=${quoted(`${name}=${value}`)}`),
       'Restart=on-failure',
       ...(systemd >= RESTART_STEPS ? ['RestartSec=5', 'RestartSteps=6', 'RestartMaxDelaySec=300'] : ['RestartSec=30']),
-      // a wrong command line stays wrong
+      // Restarting cannot fix a usage error.
       'RestartPreventExitStatus=2',
-      // the node ends its sandboxes itself, after handing over their results
+      // The node stops its own sandboxes after delivering their results.
       'KillMode=mixed',
       `TimeoutStopSec=${stopSeconds}`,
-      // a stranger's app that took too much memory must not end the node
+      // An OOM-killed app must not stop the node.
       'OOMPolicy=continue',
       `MemoryMax=${memoryMax}`,
       'TasksMax=8192',
       'LimitNOFILE=65536',
-      // no dump fits, and with 0 the node could not give its apps their `DUMP_BYTES`
+      // Too small for a core dump. With 0, the node could not set its apps' limit to `DUMP_BYTES`.
       'LimitCORE=1',
       ...(worker
         ? ['Nice=10', 'CPUWeight=20', 'IOSchedulingClass=best-effort', 'IOSchedulingPriority=7', 'OOMScoreAdjust=300']
         : ['IOSchedulingClass=best-effort', 'IOSchedulingPriority=4']),
       'UMask=0077',
-      // not RestrictSUIDSGID: it takes openat2 away, without which bubblewrap 0.12 makes no sandbox
+      // No RestrictSUIDSGID: it blocks openat2, which bubblewrap 0.12 needs.
       ...(setuidBwrap
         ? []
         : ['NoNewPrivileges=yes', 'LockPersonality=yes', 'RestrictRealtime=yes', 'SystemCallArchitectures=native']),
@@ -91,13 +90,13 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
     .join('\n')
 }
 
-/** Quotes a word for systemd.service(5), so that nothing in it is a specifier. */
+/** Quotes an argument for systemd.service(5), escaping specifiers. */
 function quoted(word: string): string {
   const escaped = word.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('%', '%%').replaceAll('\n', '\\n')
   return `"${escaped}"`
 }
 
-/** The words of the command that a unit runs. */
+/** Parses the argv of a unit's ExecStart. */
 export function commandInUnit(text: string): readonly string[] {
   const line = /^ExecStart=(.*)$/m.exec(text)?.[1] ?? ''
   return [...line.matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, word = '']) =>
@@ -142,7 +141,7 @@ function escaped(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
 }
 
-/** The words of the command that an agent runs. */
+/** Parses an agent's ProgramArguments. */
 export function commandInPlist(text: string): readonly string[] {
   const words = /<array>([^]*?)<\/array>/.exec(text)?.[1] ?? ''
   return [...words.matchAll(/<string>([^<]*)<\/string>/g)].map(([, word = '']) =>

@@ -2,20 +2,19 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { readMounts } from '../../fs/mounts.ts'
 
-/** What cgroups allow this process. Without a limit a value is Infinity. */
+/** This process's cgroup limits. Infinity means unlimited. */
 export interface CgroupLimits {
-  /** cores by quota, which may be a fraction */
+  /** CPU quota in cores, possibly fractional */
   readonly quotaCores: number
-  /** logical cores on which it may run */
+  /** logical CPUs in the cpuset */
   readonly cpus: number
   readonly memoryBytes: number
 }
 
 /**
- * Reads the limits of this process's cgroup and of all above it, in both versions of cgroups. The lowest limit counts.
- * The kernel says what is mounted where, so this works inside containers, too.
- *
- * @param root the folder that has /proc and /sys
+ * Reads the tightest limits across this process's cgroup (v1 or v2) and its ancestors. Uses mountinfo, so it also
+ * works in containers.
+ * @param root directory containing /proc and /sys
  */
 export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
   const mounts = await cgroupMounts(join(root, 'proc/self/mountinfo'))
@@ -34,23 +33,23 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
   const [quotaCores, cpus, memoryBytes] = await Promise.all([
     least('cpu', quotaV1, quotaV2),
     least('cpuset', cpusIn('cpuset.effective_cpus', 'cpuset.cpus'), cpusIn('cpuset.cpus.effective', 'cpuset.cpus')),
-    // Above "high" the kernel slows a process down until it frees memory, so a worker cannot lend that memory.
+    // The kernel throttles above memory.high, so memory beyond it cannot be offered.
     least('memory', smallest('memory.limit_in_bytes'), smallest('memory.max', 'memory.high'))
   ])
   return { quotaCores, cpus, memoryBytes }
 }
 
-/** A control group that this process is in, or one above it. */
+/** A cgroup of this process, or an ancestor. */
 export interface CgroupFolder {
   readonly folder: string
   readonly isV2: boolean
-  /** 0: its own */
+  /** 0 for the process's own cgroup */
   readonly depth: number
-  /** those of the tree; in version 2 those that groups below this one may have */
+  /** v1: the hierarchy's controllers; v2: those enabled for children */
   readonly controllers: readonly string[]
 }
 
-/** This process's control groups, and those above them as far as they are visible. */
+/** This process's cgroups and their visible ancestors. */
 export async function ownCgroups(): Promise<readonly CgroupFolder[]> {
   const mounts = await cgroupMounts()
   const own = parseOwn((await textOf('/proc/self/cgroup')) ?? '')
@@ -132,7 +131,7 @@ async function cgroupMounts(file?: string): Promise<readonly CgroupMount[]> {
     .map(({ type, root, at, options }) => ({ v2: type === 'cgroup2', root, at, controllers: options }))
 }
 
-/** The process's cgroups by controller. That of version 2 has an empty name. */
+/** Parses /proc/self/cgroup into paths by controller. The v2 entry has the empty key. */
 function parseOwn(text: string): ReadonlyMap<string, string> {
   return new Map(
     text
@@ -145,9 +144,7 @@ function parseOwn(text: string): ReadonlyMap<string, string> {
   )
 }
 
-/**
- * The folders of the process's cgroup and of those above it. When they are not visible from here, only the mount point.
- */
+/** Directories of the cgroup and its ancestors, or just the mount point if they are not visible. */
 function foldersOf({ root, at }: CgroupMount, path: string): readonly string[] {
   const above = root === '/' ? '' : root
   const below = path === root || !path.startsWith(`${above}/`) || path.includes('..') ? '' : path.slice(above.length)
@@ -159,7 +156,7 @@ async function textOf(path: string): Promise<string | undefined> {
   try {
     return (await readFile(path, 'utf8')).trim()
   } catch {
-    // The file is missing without a cgroup or a controller. There is no limit then.
+    // No such cgroup or controller, hence no limit.
     return undefined
   }
 }

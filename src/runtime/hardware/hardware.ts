@@ -7,19 +7,18 @@ import { probeGpus } from './gpus/probe.ts'
 
 const MIB = 1024 * 1024
 
-/** Longest wait for a probe, milliseconds. After that a value from Node takes its place. */
+/** Probe timeout, after which a fallback value is used. */
 const PROBE_MS = 5_000
 
 const NO_LIMITS: CgroupLimits = { quotaCores: Infinity, cpus: Infinity, memoryBytes: Infinity }
 
-/** Values from before that need not be read again. */
+/** Previously probed values to reuse. */
 type Known = Partial<Pick<Hardware, 'cpuModel' | 'gpus'>>
 
 /**
- * Reads what this machine has, within the limits of the container it may run in. Never fails.
- *
- * @param path a folder on the disk whose free space counts
- * @param timeoutMs longest wait for each probe
+ * Probes the hardware, honouring cgroup limits. Never throws.
+ * @param path a directory on the disk to measure
+ * @param timeoutMs timeout per probe
  */
 export async function readHardware(path = '.', timeoutMs = PROBE_MS, known: Known = {}): Promise<Hardware> {
   const [cpuModel, gpus, limits, diskFreeMiB] = await Promise.all([
@@ -42,8 +41,8 @@ export async function readHardware(path = '.', timeoutMs = PROBE_MS, known: Know
 }
 
 /**
- * Cores to two decimals.
- * @param schedulable cores on which the scheduler lets this process run
+ * Usable cores, rounded down to two decimals.
+ * @param schedulable CPUs in the affinity mask
  */
 export function coresWithin({ quotaCores, cpus }: CgroupLimits, schedulable: number): number {
   return Math.max(0.01, Math.floor(Math.min(quotaCores, cpus, schedulable) * 100) / 100)
@@ -86,24 +85,23 @@ const X86_LEVELS: readonly (readonly string[])[] = [
   ['avx512f', 'avx512bw', 'avx512cd', 'avx512dq', 'avx512vl']
 ]
 
-/** Features of arm64 by which numeric libraries choose their code. */
+/** arm64 features that numeric libraries dispatch on. */
 const ARM_FEATURES = ['asimd', 'asimddp', 'bf16', 'i8mm', 'sve', 'sve2', 'sme']
 
 /**
- * The maker and level of the CPU, e.g. `AuthenticAMD v3`, by which numeric libraries choose their code. Where the
- * system does not tell, the CPU's model, because machines of one model choose alike. Never fails.
+ * CPU vendor and microarchitecture level, e.g. `AuthenticAMD v3`, which determine the code paths of numeric libraries.
+ * Falls back to the CPU model, since identical models dispatch alike. Never throws.
  */
 export async function readCpuLevel(arch: string, cpuModel: string): Promise<string> {
   try {
     const { vendor, flags } = await describeCpu()
     return cpuLevel(arch, vendor, flags) ?? cpuModel
   } catch {
-    // The model serves as well.
     return cpuModel
   }
 }
 
-/** Undefined when the flags, in the spelling of /proc/cpuinfo, do not tell. */
+/** Undefined if the /proc/cpuinfo flags are inconclusive. */
 export function cpuLevel(arch: string, vendor: string, flags: string): string | undefined {
   const has = new Set(flags.toLowerCase().split(/\s+/))
   if (arch === 'arm64') {

@@ -7,15 +7,11 @@ import battery from 'systeminformation/lib/battery.js'
 
 const run = promisify(execFile)
 
-/**
- * Time since a person last used this machine, milliseconds; undefined when no one is logged in or the system does not
- * tell.
- */
+/** Milliseconds since the last user input. Undefined if nobody is logged in or it is unknown. */
 type InputIdle = (now: number) => Promise<number | undefined>
 
 /**
- * Finds the last use of a terminal or a desktop. Terminals have the time of the last read, as in `who -u`. Desktops
- * report to logind on Linux and to the HID system on macOS.
+ * Detects user input from terminal access times (like `who -u`), and from logind on Linux or the HID system on macOS.
  */
 export function inputWatch(): InputIdle {
   const desktopIdle = desktopWatch()
@@ -28,10 +24,7 @@ export function inputWatch(): InputIdle {
   }
 }
 
-/**
- * A terminal is read when somebody types. It exists only while it is open, except for the consoles, which count once a
- * user owns them.
- */
+/** Typing updates a terminal's atime. Ptys exist only while open; consoles count only once a user owns them. */
 async function terminalIdle(now: number): Promise<number | undefined> {
   const reads = [...(await lastRead('/dev/pts', /^\d+$/)), ...(await lastRead('/dev', /^tty[1-9]$/))]
   return reads.length === 0 ? undefined : now - Math.max(...reads)
@@ -45,7 +38,7 @@ async function lastRead(folder: string, names: RegExp): Promise<number[]> {
     .map(found => found?.atimeMs ?? 0)
 }
 
-/** Synchronous, because terminals are not on a disk. Another thread would take ten times as long. */
+/** Synchronous: there is no disk I/O, and the thread pool would be ten times slower. */
 function look(path: string): Stats | undefined {
   try {
     return statSync(path)
@@ -55,15 +48,13 @@ function look(path: string): Stats | undefined {
   }
 }
 
-/** The folder in which logind has a file for each session. */
+/** logind keeps one file per session here. */
 const SESSIONS = '/run/systemd/sessions'
 
-/**
- * A desktop that was in use is asked again after this time, milliseconds. It takes minutes to report that it is idle.
- */
+/** How long an "in use" reading is cached. A desktop takes minutes to report idleness anyway. */
 const IN_USE_MS = 10_000
 
-/** Asks the desktop no more often than its answer can change. */
+/** Polls the desktop, caching "in use" readings. */
 function desktopWatch(): InputIdle {
   let askAgainAt = -Infinity
   return async now => {
@@ -74,10 +65,7 @@ function desktopWatch(): InputIdle {
   }
 }
 
-/**
- * Time since the last use of an active graphical session. The question starts a process, so it is asked only when there
- * is a session.
- */
+/** Idle time of the active graphical sessions. Spawns loginctl only if a session exists. */
 async function desktopIdle(now: number): Promise<number | undefined> {
   const sessions = (await readdir(SESSIONS).catch(() => [])).filter(id => /^\w+$/.test(id))
   if (sessions.length === 0) return undefined
@@ -110,7 +98,6 @@ async function hidIdle(): Promise<number | undefined> {
   return nanoseconds === undefined ? undefined : Number(nanoseconds) / 1e6
 }
 
-/** Longest wait for a desktop, milliseconds. */
 const ASK_MS = 2000
 
 /** Undefined when the program is missing or fails. */
@@ -122,7 +109,7 @@ async function answer(program: string, args: readonly string[]): Promise<string 
   }
 }
 
-/** False also when the machine has no battery, or does not tell. */
+/** False if there is no battery or the state is unknown. */
 export async function isOnBattery(): Promise<boolean> {
   try {
     const { hasBattery, acConnected } = await battery()

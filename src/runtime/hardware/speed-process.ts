@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto'
 
-// This runs in its own process, because it would block a node's connections. It prints the best of a few short rounds,
-// because other programs can only slow a round down.
+// CPU benchmark. Runs in a separate process so that it does not block the node's event loop. Reports the best of
+// several short rounds, since contention can only slow a round down.
 
 const ROUNDS = 4
 const ROUND_MS = 40
 const BLOCK = Buffer.alloc(64 * 1024, 7)
 const STEPS = 100_000
 
-/** Each floating-point step needs the one before, so the CPU can neither skip steps nor compute them in parallel. */
+/** A serial dependency chain, so steps can be neither eliminated nor parallelized. */
 function floatChain(from: number): number {
   let x = from
   let y = 0.25

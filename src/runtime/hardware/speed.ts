@@ -6,16 +6,16 @@ import { builtProgram } from '../../util/program-files.ts'
 const run = promisify(execFile)
 /** A machine with score 1000, about a server core of 2021. */
 const REFERENCE = { hashMiBPerS: 600, floatStepsPerUs: 200 } as const
-/** Longest wait for the benchmark, milliseconds. It takes a third of a second on an idle machine. */
+/** Benchmark timeout. It takes a third of a second on an idle machine. */
 const PATIENCE_MS = 20_000
-/** The benchmark before this one. Several nodes in one process would slow each other down. */
+/** Serializes benchmarks, so that nodes in one process do not skew each other's scores. */
 let before: Promise<unknown> = Promise.resolve()
 /** Version of the benchmark. Scores of different versions do not compare. */
 const BENCHMARK = 1
 
 /**
- * The speed of one core, by SHA-256 and floating-point steps. The reference machine has 1000. Coordinators use it only
- * until they know how long chunks take here. Rejects when the benchmark fails, or `signal` aborts.
+ * Single-core score from SHA-256 and floating-point throughput; the reference machine scores 1000. Coordinators use it
+ * only until they have measured chunk times. Rejects on failure or abort.
  */
 export async function measureSpeed(signal: AbortSignal): Promise<number> {
   const answer = before.then(
@@ -47,7 +47,7 @@ export function scoreOf({
   return score
 }
 
-/** A score is valid until this changes. */
+/** Cache key of a score. */
 export function speedKey({ cpuModel, arch }: Pick<Hardware, 'cpuModel' | 'arch'>): string {
   return `${BENCHMARK} ${arch} ${cpuModel} node ${process.versions.node}`
 }

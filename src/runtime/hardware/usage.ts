@@ -7,12 +7,12 @@ import type { MachineLoad } from '../../model/machine-load.ts'
 const TICK_MS = 10
 const MIB = 1024 ** 2
 
-/** Most processes that are counted as ours; a sandbox has a handful. */
+/** Bounds the process tree walk. A sandbox has only a few processes. */
 const MOST_PROCESSES = 4096
 
 /**
- * Measures the processor time of other programs. Ours are this process, all that it started, and containers. The kernel
- * adds the time of an ended process to its parent.
+ * Measures CPU use by other programs, i.e. excluding this process, its descendants and its containers. The kernel adds
+ * a reaped child's time to its parent.
  */
 export class CpuLoad {
   readonly #extraMs: () => number
@@ -20,7 +20,7 @@ export class CpuLoad {
   #other = 0
   #busy = 0
 
-  /** @param extraMs returns the processor time of our containers so far, milliseconds */
+  /** @param extraMs returns the cumulative CPU time of our containers */
   constructor(extraMs: () => number) {
     this.#extraMs = extraMs
   }
@@ -63,24 +63,24 @@ function systemMs(): { readonly busy: number; readonly total: number; readonly c
 
 let orphansMs = 0
 
-/** Keeps the time of processes of ours that have ended after their parent: the kernel adds it to that of another. */
+/** Records the CPU time of orphaned descendants, which the kernel credits to their new parent. */
 export function addOrphans(cpuMs: number): void {
   orphansMs += cpuMs
 }
 
-/** By their first process: those of ours whose time a control group tells. */
+/** Process trees accounted through a cgroup, by root pid. */
 const toldApart = new Map<number, { readonly cpuMs: number }>()
 
 /**
- * Has a process and all that it starts count as told, until the function that this returns is called. An app can keep
- * those waiting for minutes who read its own figures, by holding up an `execve`: the node would stand still so long.
+ * Uses the supplied CPU time for a process tree instead of /proc, until the returned function is called. By stalling
+ * an `execve`, an app can block reads of its /proc stat file for minutes, which would freeze the node.
  */
 export function countAsTold(pid: number, told: { readonly cpuMs: number }): () => void {
   toldApart.set(pid, told)
   return () => toldApart.delete(pid)
 }
 
-/** Processor time of this process and of all that it started, milliseconds. */
+/** CPU time of this process and its descendants, in milliseconds. */
 export function ownMs(): number {
   if (process.platform !== 'linux') {
     const { user, system } = process.cpuUsage()
@@ -106,8 +106,8 @@ export function ownMs(): number {
 }
 
 /**
- * Processor time of a process and its ended children, in the user's code and in the kernel, milliseconds.
- * @param stat of proc(5), where the name of the process, in parentheses, may contain spaces
+ * User and system CPU time of a process and its reaped children, in milliseconds.
+ * @param stat contents of /proc/PID/stat; the parenthesized name may contain spaces
  */
 export function cpuMsOf(stat: string): number {
   const times = stat
@@ -117,7 +117,7 @@ export function cpuMsOf(stat: string): number {
   return times.reduce((ticks, field) => ticks + Number(field), 0) * TICK_MS
 }
 
-/** Synchronous, because the kernel's files are not on a disk. Another thread would take ten times as long. */
+/** Synchronous: procfs does no disk I/O, and the thread pool would be ten times slower. */
 function text(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
@@ -128,8 +128,8 @@ function text(path: string): string | undefined {
 }
 
 /**
- * Size of all files below a folder, without their holes. Files that are removed meanwhile do not count.
- * @param leftOut folders below it
+ * Total size of the files under a directory, excluding sparse holes and files deleted during the walk.
+ * @param excluded subdirectories to skip
  */
 export async function folderSize(folder: string, leftOut: readonly string[], signal: AbortSignal): Promise<number> {
   let bytes = 0
@@ -137,7 +137,7 @@ export async function folderSize(folder: string, leftOut: readonly string[], sig
   for (let next = left.pop(); next !== undefined; next = left.pop()) {
     signal.throwIfAborted()
     for await (const entry of (await opendir(next).catch(unlessRemoved)) ?? []) {
-      // this sign stands for bytes that are no text, and an app may have a link of that name beside them
+      // U+FFFD replaces invalid UTF-8, and an app could plant a symlink under the decoded name.
       if (entry.name.includes('\uFFFD')) continue
       const path = join(next, entry.name)
       if (entry.isDirectory() && !leftOut.includes(path)) left.push(path)

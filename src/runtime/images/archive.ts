@@ -14,14 +14,14 @@ import { manifestFor, MAX_DOCUMENT_BYTES, parseConfig, parseDocument } from './m
 const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'repositories'])
 
 interface ReadOptions {
-  /** largest size of all layers together, unpacked */
+  /** maximum total uncompressed size of the layers */
   readonly maxBytes: number
   /** the architecture to take from an archive with several */
   readonly architecture: string
   readonly signal: AbortSignal
 }
 
-/** An image from an archive. Its pieces are in the store. */
+/** An imported image whose blobs are in the store. */
 interface ReadImage {
   readonly config: ImagePart
   readonly layers: readonly ImagePart[]
@@ -29,8 +29,8 @@ interface ReadImage {
 }
 
 /**
- * Reads one image from a tar stream, `docker save` output or an OCI image layout. Stores its pieces and checks every
- * layer against the config.
+ * Imports one image from a `docker save` or OCI layout tar stream. Stores its blobs and verifies each layer against
+ * the config.
  * @throws NS_E_IMAGE, NS_E_TOO_LARGE
  */
 export async function readArchive(
@@ -116,7 +116,7 @@ class Contents {
   readonly #documents = new Map<string, Buffer>()
   readonly #parts = new Map<string, ImagePart>()
   readonly #links = new Map<string, string>()
-  /** pieces that this archive added to the store */
+  /** blobs that this archive added to the store */
   readonly #added = new Set<string>()
 
   constructor(blobs: BlobStore, options: ReadOptions) {
@@ -159,7 +159,7 @@ class Contents {
     } catch (error) {
       signal.throwIfAborted()
       if (error instanceof NightshiftError) throw error
-      throw new NightshiftError('NS_E_IMAGE', `this is no archive of an image: ${errorMessage(error)}`, {
+      throw new NightshiftError('NS_E_IMAGE', `not a valid image archive: ${errorMessage(error)}`, {
         remedy: 'make one with "docker save NAME > FILE"',
         cause: error
       })
@@ -186,7 +186,7 @@ class Contents {
     return found
   }
 
-  /** A file of the archive, also through a link. */
+  /** Looks up a file, following one symlink or hard link. */
   part(name: string): ImagePart {
     const path = name.length > MOST_NAME_CHARS ? name : posix.normalize(name)
     const found = this.#parts.get(path) ?? this.#parts.get(this.#links.get(path) ?? '')
@@ -239,7 +239,6 @@ interface ArchiveSource {
   readonly signal: AbortSignal
 }
 
-/** A file of an archive. */
 export interface PackedFile {
   readonly name: string
   readonly size: number
@@ -251,7 +250,7 @@ interface Packing {
   readonly done: Promise<void>
 }
 
-/** An image in the form of `docker save`, which every engine loads. */
+/** Packs an image in `docker save` format, which every engine can load. */
 export function packArchive(image: Image, name: string, source: ArchiveSource): Packing {
   return packFiles(filesOf(image, name, source))
 }
@@ -278,15 +277,15 @@ export function wholeFile(name: string, bytes: Uint8Array): PackedFile {
   return { name, size: bytes.byteLength, data: [bytes] }
 }
 
-/** Says which files of an archive are the image of this name. */
+/** Builds the archive's manifest.json. */
 export function manifestFile(name: string, config: string, layers: readonly string[]): PackedFile {
   return wholeFile('manifest.json', Buffer.from(JSON.stringify([{ Config: config, RepoTags: [name], Layers: layers }])))
 }
 
-/** A file is asked for when the one before it has been read. */
+/** Streams files into a tar, pulling each only after the previous one is consumed. */
 export function packFiles(files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Packing {
   const stream = pack()
-  // its reader may go before it has begun, and an error without a listener would end the process
+  // The consumer may disconnect early, and an unhandled error event would crash the process.
   stream.on('error', () => undefined)
   const done = fill(stream, files)
   done.catch((error: unknown) => stream.destroy(error as Error))
@@ -302,7 +301,7 @@ async function fill(stream: Pack, files: AsyncIterable<PackedFile> | Iterable<Pa
   stream.finalize()
 }
 
-/** The packer passes on what is too much before it fails, and a reader takes that for further files of the archive. */
+/** Enforces the declared size. tar-stream emits excess bytes before failing, which would smuggle in extra entries. */
 async function* upTo(size: number, data: PackedFile['data']): AsyncGenerator<Uint8Array> {
   let left = size
   for await (const bytes of data) {

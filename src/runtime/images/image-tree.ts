@@ -16,33 +16,33 @@ interface Folder {
 
 interface File {
   readonly kind: 'file'
-  /** where its content is in a layer: as one path that would take a kilobyte of memory */
+  /** layer directory; stored apart from the content index, as a joined path would cost 1 KB per file */
   readonly dir: string
   readonly content: number
-  /** its copy in the image, when the disk gives that one no more names */
+  /** a copy inside the image, made once the hard link limit is reached */
   path?: string
   copying?: Promise<number>
 }
 
 type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
 
-/** As deep as the kernel follows links. */
+/** Same as the kernel's limit. */
 const MOST_LINKS = 40
 const MOST_FOLDERS_DEEP = LIMITS.imageDepth
-/** Names in all layers together, which are held in memory. */
+/** Entries across all layers, which are held in memory. */
 const MOST_NAMES = LIMITS.imageFiles
-/** Characters in all of them together: however short a name is, the path to it stays in memory too. */
+/** Total length of all paths. Even a short name retains its full path in memory. */
 const MOST_CHARACTERS = 128 * 1024 * 1024
-/** A name in a layer can be a folder in a folder in a folder, so folders are counted beside the names. */
+/** Limited separately, because one entry can imply many nested directories. */
 const MOST_FOLDERS = LIMITS.imageDirectories
-/** Folders entered on the way to all files. Links can make one way very long. */
+/** Total path resolution steps. Symlinks can make a single lookup very long. */
 const MOST_STEPS = 20_000_000
-/** What a folder takes on most disks. A link takes less, but disks have room for a fixed number of them. */
+/** Typical disk usage of a directory. Symlinks are charged the same, because they consume an inode. */
 const BLOCK_BYTES = 4096
-/** What a name takes in its folder, beside its own bytes. */
+/** Directory entry overhead, excluding the name. */
 const NAME_BYTES = 12
 
-/** The files of an image, as its layers make them one after the other. Nothing is on the disk before `build`. */
+/** An image's merged file tree, built in memory layer by layer. Only `build` writes to disk. */
 export class ImageTree {
   readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
   readonly #keep: KeepName | undefined
@@ -52,7 +52,7 @@ export class ImageTree {
   #characters = 0
   #steps = 0
 
-  /** @param keep told of its folders, of which a few names can make many */
+  /** @param keep charged for each directory, since few entries can imply many */
   constructor(keep?: KeepName, chargeInode?: () => void) {
     this.#chargeInode = chargeInode
     this.#keep = keep
@@ -64,8 +64,9 @@ export class ImageTree {
     this.#names += entries.length
     checkNames(this.#names)
     for (const entry of entries) this.#characters += entry.path.length + (entry.kind === 'link' ? entry.to.length : 0)
-    if (this.#characters > MOST_CHARACTERS) throw new NightshiftError('NS_E_IMAGE', 'the image has names without end')
-    // what a layer removes is what the layers below it have
+    if (this.#characters > MOST_CHARACTERS)
+      throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the total path length limit')
+    // Apply whiteouts first: they affect only lower layers.
     for (const entry of entries) {
       if (entry.kind !== 'gone') continue
       await breaks.take()
@@ -93,7 +94,7 @@ export class ImageTree {
     }
   }
 
-  /** Makes sure of a real folder, with real folders above it: something will be mounted there. */
+  /** Ensures that a mount point and its ancestors are real directories. */
   place(path: string): void {
     let at = this.#root
     for (const name of path.split('/').filter(Boolean)) {
@@ -108,8 +109,8 @@ export class ImageTree {
   }
 
   /**
-   * Writes the tree to a new folder. Files are shared with the layers, not copied.
-   * @returns what its folders, links and copies take on the disk, bytes
+   * Writes the tree to a new directory, hard-linking files from the layers.
+   * @returns disk usage of its directories, symlinks and copies, in bytes
    */
   async build(dir: string, signal?: AbortSignal): Promise<number> {
     return await buildFolder(this.#root, dir, 0, signal)
@@ -137,7 +138,7 @@ export class ImageTree {
     return { kind: 'folder', mode, children: new Map() }
   }
 
-  /** The folder that holds `path`. Links on the way are followed inside the image, as an engine does. */
+  /** The parent directory of `path`. Symlinks resolve within the image root, as in a container engine. */
   #parentOf(path: string, make: boolean): Folder | undefined {
     const names = path.split('/').slice(0, -1)
     const found = this.#walk(names, make, { left: MOST_LINKS })
@@ -156,7 +157,7 @@ export class ImageTree {
   ): Node | undefined {
     this.#steps += from.length + names.length
     if (this.#steps > MOST_STEPS)
-      throw new NightshiftError('NS_E_IMAGE', 'the way to the files of the image takes too many steps')
+      throw new NightshiftError('NS_E_IMAGE', 'resolving the paths of the image takes too many steps')
     const trail: Folder[] = [this.#root]
     const walked: string[] = []
     for (const [i, name] of [...from, ...names].entries()) {
@@ -171,7 +172,7 @@ export class ImageTree {
       }
       let next = at.children.get(name)
       if (next?.kind === 'link') {
-        if (links.left-- <= 0) throw new NightshiftError('NS_E_IMAGE', 'the image has links that lead in circles')
+        if (links.left-- <= 0) throw new NightshiftError('NS_E_IMAGE', 'the image has a symlink loop')
         const rest = [...from, ...names].slice(i + 1)
         const start = next.to.startsWith('/') ? [] : walked
         return this.#walk([...next.to.split('/'), ...rest], make, links, start)
@@ -185,13 +186,14 @@ export class ImageTree {
       }
       trail.push(next)
       walked.push(name)
-      if (trail.length > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image has folders without end')
+      if (trail.length > MOST_FOLDERS_DEEP)
+        throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
     }
     return trail.at(-1)
   }
 }
 
-/** @throws NS_E_IMAGE for more names than an image may have */
+/** @throws NS_E_IMAGE if the entry count exceeds the limit */
 export function checkNames(count: number): void {
   if (count > MOST_NAMES) throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_NAMES} files`)
 }
@@ -200,7 +202,6 @@ function nameOf(path: string): string {
   return path.slice(path.lastIndexOf('/') + 1)
 }
 
-/** Files that are linked at the same time. */
 const AT_ONCE = 64
 
 async function buildFolder(
@@ -210,7 +211,7 @@ async function buildFolder(
   signal: AbortSignal | undefined
 ): Promise<number> {
   signal?.throwIfAborted()
-  if (depth > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image has folders without end')
+  if (depth > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
   await mkdir(path)
   let bytes = BLOCK_BYTES
   const others: (readonly [string, Exclude<Node, Folder>])[] = []
@@ -232,14 +233,14 @@ async function buildFolder(
       })
     )
   }
-  // its owner must be able to remove it again
+  // Keep it deletable by its owner.
   await chmod(path, mode | 0o700)
   return bytes
 }
 
 /**
- * A file has only so many names on most disks. Further ones are those of a copy, not of a copy each.
- * @returns the bytes that were copied
+ * Hard-links a file. At the filesystem's link limit, copies it once and links further names to the copy.
+ * @returns bytes copied
  */
 async function addName(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
   await file.copying
@@ -256,7 +257,7 @@ async function addName(file: File, to: string, signal: AbortSignal | undefined):
   }
 }
 
-/** Nothing could stop `copyFile` at the last space of the disk. */
+/** Streams the copy, because `copyFile` cannot be aborted when the disk fills up. */
 async function copy(from: string, to: string, signal: AbortSignal | undefined): Promise<number> {
   const { mode, size } = await stat(from)
   await pipeline(createReadStream(from), createWriteStream(to, { flags: 'wx' }), { signal })

@@ -7,16 +7,16 @@ import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ImagePart } from '../../model/machine.ts'
 import { countStreamMemory } from './name-memory.ts'
 
-/** Room that is left for the unpacked layers of one image. */
+/** Remaining quota for one image's uncompressed layers. */
 interface Allowance {
   bytes: number
-  /** ends the unpacking at once: one small piece of a layer can become gigabytes */
+  /** aborts mid-buffer, since a decompression bomb can expand one buffer to gigabytes */
   readonly signal?: AbortSignal
 }
 
 /**
- * Passes a layer's bytes on and checks their size and hash, and the size and hash of their unpacked content. The last
- * piece comes only after all checks, so a reader never gets a whole layer that is wrong.
+ * Passes a layer through, verifying size and digest both compressed and uncompressed. The last buffer is withheld
+ * until all checks pass, so a consumer never receives a complete invalid layer.
  * @throws NS_E_IMAGE, NS_E_TOO_LARGE
  */
 export async function* verifiedLayer(
@@ -51,7 +51,7 @@ export async function* verifiedLayer(
   if (last !== undefined) yield last
 }
 
-/** Unpacks a layer to count and hash its content, without keeping it. */
+/** Decompresses a layer only to measure and hash it. */
 class Unpacking {
   readonly #diffId: string
   readonly #allowance: Allowance
@@ -68,7 +68,7 @@ class Unpacking {
   async write(bytes: Uint8Array): Promise<void> {
     this.#input ??= this.#open(bytes)
     if (this.#error !== undefined) throw this.#error
-    // nothing would read it, so all of it would stay in memory
+    // The decompressor has ended, so trailing data would accumulate in memory.
     if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw goesOn()
     if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain'), this.#done])
     if (this.#error !== undefined) throw this.#error as Error
@@ -78,7 +78,7 @@ class Unpacking {
     this.#input?.end()
     await this.#done
     if (this.#error !== undefined) throw this.#error
-    // an engine would unpack the rest uncounted
+    // An engine would extract trailing data that we have not counted.
     requireAllRead(this.#input, packedBytes)
     if (`sha256:${this.#hash.digest('hex')}` !== this.#diffId)
       throw new NightshiftError('NS_E_IMAGE', 'a layer of the image does not match its config when it is unpacked')
@@ -115,10 +115,10 @@ class Unpacking {
   }
 }
 
-/** A layer in zstd says how much memory its reader needs. Engines pack with 32 MiB at most. */
+/** Caps the zstd window, which the layer chooses. Engines compress with at most 32 MiB. */
 const WINDOW_BITS = 25
 
-/** What unpacks data that begins so, and has to be ended or destroyed; undefined for data that is not packed. */
+/** A decompressor chosen by magic bytes, which the caller must end or destroy. Undefined for uncompressed data. */
 export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writable) | undefined {
   if (head[0] === 0x1f && head[1] === 0x8b) return zlib.createGunzip()
   if (head[0] !== 0x28 || head[1] !== 0xb5 || head[2] !== 0x2f || head[3] !== 0xfd) return undefined
@@ -134,8 +134,8 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
 }
 
 /**
- * Node may stop without an error at the end of a frame of zstd. Whether it does depends on the pieces that it is given.
- * @throws NS_E_IMAGE when a `decompressor` that has ended did not read all bytes of its layer
+ * Depending on buffer boundaries, Node may silently stop at the end of a zstd frame.
+ * @throws NS_E_IMAGE if a finished `decompressor` left input unread
  */
 export function requireAllRead(inflate: Writable | undefined, packedBytes: number): void {
   const { bytesWritten = packedBytes } = (inflate ?? {}) as { bytesWritten?: number }
@@ -147,7 +147,7 @@ function corrupt(part: ImagePart, why: string): NightshiftError {
 }
 
 function goesOn(): NightshiftError {
-  return new NightshiftError('NS_E_IMAGE', 'a layer of the image goes on after its end')
+  return new NightshiftError('NS_E_IMAGE', 'a layer of the image has trailing data')
 }
 
 export function tooLarge(): NightshiftError {

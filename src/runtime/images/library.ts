@@ -13,9 +13,9 @@ import { type Credentials, isLoopback, readToParse, RegistryClient } from './reg
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
-/** So many images fill the quota however small they are, as their records are in memory. */
+/** This many images fill the quota whatever their size, because their records stay in memory. */
 const MOST_IMAGES = 1000
-/** Layers that are remembered; one that is forgotten is fetched again. */
+/** Size of the fetched-layer cache. An evicted layer is downloaded again. */
 const MOST_FETCHED = 4096
 
 /** An image of this machine's container engine. */
@@ -33,17 +33,17 @@ interface LibraryOptions {
   readonly store: Store
   /** finds an image in this machine's engine */
   readonly local?: (reference: string) => Promise<LocalImage | undefined>
-  /** in the spelling of images, e.g. `amd64` */
+  /** OCI architecture name, e.g. `amd64` */
   readonly architecture: string
-  /** largest size of an image, unpacked */
+  /** maximum uncompressed size of an image */
   readonly maxBytes: number
-  /** room for all images; beyond it the least recently used ones go, imported ones only for others */
+  /** total quota, with LRU eviction; only an import can evict an imported image */
   readonly quotaBytes: number
-  /** names of images that running jobs need, which stay */
+  /** images in use by running jobs, which are never evicted */
   readonly needed: () => ReadonlySet<string>
   readonly now: () => number
   readonly log: (message: string) => void
-  /** guests may name registries in this machine's own network, though none on this machine */
+  /** guests may use registries at private addresses, though not on loopback */
   readonly allowsInner?: boolean
 }
 
@@ -56,24 +56,24 @@ interface StoredImage {
 interface EnsureOptions {
   /** for images that need a login; workers do not fetch those from the registry themselves */
   readonly credentials?: Credentials | undefined
-  /** for somebody who may not reach what is near this machine: a registry there is not asked then */
+  /** the caller may not reach loopback or private registries (SSRF) */
   readonly isForGuest?: boolean
-  /** nothing is fetched where the name can only be that of an image which a registry of the internet gives to all */
+  /** refuse to pull if the name can only refer to a public image */
   readonly onlyOwn?: boolean
   readonly signal: AbortSignal
-  /** the total is not known of an image that this machine's engine has */
+  /** the total is unknown when exporting from the local engine */
   readonly onProgress?: (bytes: number, total?: number) => void
 }
 
 /**
- * The images that a coordinator's jobs need, in its blob store. They come from a registry, from the machine's engine or
- * from an archive. Workers get them from here, piece by piece.
+ * The coordinator's image store. Images come from a registry, the local engine or an archive, and are served to
+ * workers blob by blob.
  */
 export class ImageLibrary {
   readonly #options: LibraryOptions
-  /** by name; read once, so that many requests at a time have the same ones in memory */
+  /** by name; loaded once and shared by concurrent requests */
   #records: Promise<Map<string, StoredImage>> | undefined
-  /** layers that registries have sent: a pull that broke off goes on with them */
+  /** layers already downloaded, so that an interrupted pull can resume */
   readonly #fetched = new BoundedMap<string, true>(MOST_FETCHED)
 
   constructor(options: LibraryOptions) {
@@ -81,7 +81,7 @@ export class ImageLibrary {
   }
 
   /**
-   * Returns the image of this name and fetches it when it is missing or has changed.
+   * Returns an image, pulling it if it is missing or has changed.
    * @throws NS_E_IMAGE, NS_E_UNREACHABLE, NS_E_TOO_LARGE
    */
   async ensure(name: string, options: EnsureOptions): Promise<Image> {
@@ -92,7 +92,7 @@ export class ImageLibrary {
     const local = await this.#options.local?.(full)
     if (local?.pulled === false) return await this.#fromEngine(full, local, kept, options)
     const client = new RegistryClient(reference.registry, options.credentials)
-    // a registry that only this network reaches often asks for no login, and still is not for all
+    // A registry at a private address often needs no login, yet is not public.
     if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isInner()))
       return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
     if (options.onlyOwn === true && local === undefined && (kept === undefined || kept.image.registry === true))
@@ -120,7 +120,7 @@ export class ImageLibrary {
     }
   }
 
-  /** Stores the image in an archive, under `name`: its own could be that of any image which jobs run. */
+  /** Imports an archive as `name`. Its embedded name is ignored, since it could shadow an image that jobs use. */
   async import(tar: AsyncIterable<Uint8Array>, name: string, signal: AbortSignal): Promise<Image> {
     const { blobs, maxBytes, architecture } = this.#options
     const read = await readArchive(tar, blobs, { maxBytes, architecture, signal })
@@ -134,7 +134,10 @@ export class ImageLibrary {
     return image
   }
 
-  /** Returns the image in the form of `docker save`. Throws NS_E_IMAGE when it is not here. */
+  /**
+   * Exports an image in `docker save` format.
+   * @throws NS_E_IMAGE if it is not stored
+   */
   async export(name: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     const { image } = await this.#find(name)
     const config = await buffer(Readable.from(this.#options.blobs.open(image.config.sha256)))
@@ -171,7 +174,7 @@ export class ImageLibrary {
     const kept = await this.#kept(full)
     if (kept !== undefined) return kept
     throw new NightshiftError('NS_E_IMAGE', `there is no image ${full} here`, {
-      remedy: 'see "nightshift image list", or bring it with "nightshift image import" or "nightshift image pull"'
+      remedy: 'see "nightshift image list", or add it with "nightshift image import" or "nightshift image pull"'
     })
   }
 
@@ -221,7 +224,7 @@ export class ImageLibrary {
     const parsed = parseConfig(bytes, full)
     await blobs.put(bytes, { expect: config.sha256 })
     const allowance = { bytes: maxBytes, signal: options.signal }
-    // a registry could name any content that is here as a layer, and a worker of its maker would then be sent it
+    // Reuse only known layers. A malicious registry could list any local blob as a layer to exfiltrate it to a worker.
     const ofImages = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
     let done = 0
     for (const [i, layer] of layers.entries()) {
@@ -260,7 +263,7 @@ export class ImageLibrary {
 
   async #used(kept: StoredImage): Promise<Image> {
     const records = await this.#all()
-    // a registry may have taken long to answer, and another image has the name by now
+    // The name may have been reassigned while we waited for the registry.
     if (records.get(kept.image.reference)?.image === kept.image)
       await this.#write(records, { ...kept, usedAt: this.#options.now() })
     return kept.image
@@ -268,14 +271,14 @@ export class ImageLibrary {
 
   async #keep(stored: StoredImage): Promise<void> {
     await this.#options.blobs.sync()
-    // what was imported may be nowhere else: only another import takes its place
+    // An imported image may be the only copy, so only another import can replace it.
     const stays = ({ origin }: StoredImage): boolean => origin === 'import' && stored.origin !== 'import'
     const records = await this.#all()
     const { reference } = stored.image
     const before = records.get(reference)
     const damaged = (await this.#kept(reference)) === undefined ? before : undefined
     const there = records.get(reference)
-    // any user can have a pull under way while the owner imports that name
+    // A user's pull may race with the owner's import of the same name.
     if (there !== undefined && there !== damaged && stays(there)) return
     await this.#write(records, stored)
     const all = (await this.list())
@@ -295,7 +298,7 @@ export class ImageLibrary {
   }
 
   async #write(records: Map<string, StoredImage>, stored: StoredImage): Promise<void> {
-    // first here: its caller has just looked at what is there
+    // Update memory before awaiting, so that the caller's check still holds.
     records.set(stored.image.reference, stored)
     await this.#options.store.batch([{ key: PREFIX + stored.image.reference, value: JSON.stringify(stored) }])
   }
@@ -340,12 +343,12 @@ function partOf({ digest, size }: { readonly digest: string; readonly size: numb
   return { sha256: digest.slice('sha256:'.length), size }
 }
 
-/** Images go by these sizes when room is needed: a false one would push all others out, or count as nothing. */
+/** Eviction relies on declared sizes. A false one could evict every other image or evade the quota. */
 function requireSize({ sha256, size }: ImagePart, found: number | undefined): void {
   if (found !== size)
     throw new NightshiftError(
       'NS_E_IMAGE',
-      `its part sha256:${sha256.slice(0, 12)}… has not the ${size} bytes announced`
+      `its part sha256:${sha256.slice(0, 12)}… does not have the ${size} bytes announced`
     )
 }
 

@@ -4,7 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { isTooDeep } from '../../util/json-memory.ts'
 
-/** Largest manifest, index or config. */
+/** Maximum size of a manifest, index or config. */
 export const MAX_DOCUMENT_BYTES = LIMITS.imageDocumentBytes
 
 const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })
@@ -42,7 +42,7 @@ const ConfigSchema = Type.Object(
       { diff_ids: Type.Array(Digest, { minItems: 1, maxItems: 256 }) },
       { additionalProperties: true }
     ),
-    /** what it says of its containers */
+    /** container runtime settings */
     config: Type.Optional(Type.Unknown())
   },
   { additionalProperties: true }
@@ -70,7 +70,7 @@ export function parseDocument(bytes: Uint8Array, what: string): Document {
   )
 }
 
-/** What is kept while the image comes. Other fields could take 20 times the size of their document in memory. */
+/** Keeps only the fields we use. Others could occupy 20 times the document size in memory during a pull. */
 function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
   return {
     digest,
@@ -79,9 +79,9 @@ function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<t
   }
 }
 
-/** Variables, labels and volumes of an image. Nodes keep them in memory, and give them to each container. */
+/** Limit on environment variables, labels and volumes, which are kept in memory and passed to each container. */
 const MOST_SETTINGS = 2000
-/** What an image says of its containers, as JSON. */
+/** Maximum JSON length of the runtime settings. */
 const SETTINGS_CHARS = 512 * 1024
 
 function hasFewSettings(config: unknown): boolean {
@@ -103,8 +103,8 @@ export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
   if (value.os !== 'linux')
     throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)
   if (!hasFewSettings(value.config))
-    throw new NightshiftError('NS_E_IMAGE', `${what} has variables, labels and volumes without end`)
-  // nothing else, as of a manifest
+    throw new NightshiftError('NS_E_IMAGE', `${what} has too many variables, labels and volumes`)
+  // Drop unused fields to bound memory.
   return { architecture: value.architecture, os: value.os, rootfs: { diff_ids: value.rootfs.diff_ids } }
 }
 

@@ -4,16 +4,16 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'
 
-/** For all images that this process checks or unpacks. The largest that is allowed needs three quarters of it. */
+/** Process-wide budget for verifying and unpacking images. The largest allowed image needs 75% of it. */
 const MOST_BYTES = Math.min(LIMITS.imageMemoryBytes, HEAP_BYTES / 2)
-/** What a file or folder takes in memory beside its name. */
+/** Memory per entry, excluding its name. */
 const ENTRY_BYTES = 256
-/** One unusual character makes all of a text take so much. */
+/** One non-Latin-1 character makes V8 store a whole string as UTF-16. */
 const CHARACTER_BYTES = 2
 
 /**
- * To be told of each file or folder that stays in memory, with the characters of its names.
- * @throws when its work has to stop
+ * Charges one retained entry and the length of its paths to the budget.
+ * @throws if the operation was aborted or evicted
  */
 export type KeepName = (characters: number) => void
 
@@ -22,10 +22,10 @@ type Stop = (error: NightshiftError) => void
 const memory = new Limiter<Stop>()
 
 /**
- * Runs work that has the names of an image in memory. Any number of hosts can send one at once, and in a line they
- * would keep all others waiting: so where memory is short, the work that takes most is stopped.
- * @param from its host, where that can have many such works at once: they count together
- * @throws NS_E_IMAGE for the one that is stopped
+ * Runs an operation that holds an image's entries in memory. Many hosts can send images concurrently, and a queue
+ * would let them block everyone else, so under pressure the largest consumer is aborted instead.
+ * @param from originating host; its concurrent operations are counted together
+ * @throws NS_E_IMAGE if evicted
  */
 export async function withNameMemory<T>(
   signal: AbortSignal,
@@ -40,7 +40,7 @@ export async function withNameMemory<T>(
   const keep: KeepName = characters => {
     until.throwIfAborted()
     bytes += ENTRY_BYTES + characters * CHARACTER_BYTES
-    // a stream may still read after its work has ended
+    // A stream may still be reading after the operation has ended.
     if (!hasEnded) hold(stop, from, bytes)
     until.throwIfAborted()
   }
@@ -55,7 +55,7 @@ export async function withNameMemory<T>(
   }
 }
 
-/** Counts what a stream takes among that memory until it closes. Where it takes most, it ends with NS_E_IMAGE. */
+/** Charges a stream to the budget until it closes. Eviction destroys it with NS_E_IMAGE. */
 export function countStreamMemory(stream: Writable, bytes: number): void {
   const stop: Stop = error => stream.destroy(error)
   stream.once('close', () => memory.release(stop))

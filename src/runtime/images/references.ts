@@ -12,8 +12,7 @@ export interface ImageReference {
 }
 
 /**
- * Reads an image name as Docker does. The default registry is docker.io, the default tag `latest`, and a single word is
- * in `library/`.
+ * Parses an image reference with Docker's defaults: docker.io, the `library/` namespace and the tag `latest`.
  * @throws NS_E_IMAGE
  */
 export function parseReference(text: string): ImageReference {
@@ -36,7 +35,7 @@ export function parseReference(text: string): ImageReference {
   return { registry: host, repository, tag: tag ?? 'latest' }
 }
 
-/** The full name. Names are compared in this form. */
+/** The canonical form, used for comparisons. */
 export function formatReference({ registry, repository, tag, digest }: ImageReference): string {
   return `${registry}/${repository}${tag === undefined ? '' : `:${tag}`}${digest === undefined ? '' : `@${digest}`}`
 }

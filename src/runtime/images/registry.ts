@@ -14,7 +14,7 @@ import { connectorInTurns } from '../../util/http/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
-/** A login. It is never logged, and never stored with a job. */
+/** Registry credentials. Never logged or stored with a job. */
 export interface Credentials {
   readonly username: string
   readonly token: string
@@ -27,17 +27,14 @@ const ACCEPT = [
   'application/vnd.docker.distribution.manifest.v2+json'
 ].join(', ')
 
-/** Longest wait for a registry's answer, milliseconds. */
+/** Timeout for response headers. */
 const ANSWER_MS = 20_000
 const MOST_REDIRECTS = 5
 /** A submission waits for its image, so a longer `Retry-After` fails at once. */
 const MAX_RETRY_AFTER_MS = 60_000
 const MAX_RETRIES = 3
 
-/**
- * Reads images from one registry by the OCI distribution protocol. It logs in where the registry asks for it. Only a
- * registry on this machine may use plain HTTP.
- */
+/** OCI distribution client for one registry. Authenticates on challenge. Plain HTTP is allowed only on loopback. */
 export class RegistryClient {
   readonly #base: string
   readonly #host: string
@@ -65,19 +62,22 @@ export class RegistryClient {
     this.#credentials = credentials
   }
 
-  /** Whether the registry is in this machine's own network. */
+  /** Whether the registry has a private address. */
   async isInner(): Promise<boolean> {
     if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
-    // an unknown name leads nowhere, which is said when it is asked
+    // A DNS failure is reported by the request itself.
     return (await this.#ownAddresses().catch(() => [])).some(isInnerOne)
   }
 
-  /** Such a name cannot be checked here, so it may be an inner one. */
+  /** A name that only the proxy can resolve cannot be checked, so it may be private. */
   async #isKnownOnlyToProxy(url: URL): Promise<boolean> {
     return proxyFor(url) !== undefined && (await this.#addressesOf(url.hostname).catch(() => [])).length === 0
   }
 
-  /** Fetches a manifest by tag or digest. A digest is checked. Throws NS_E_IMAGE, NS_E_UNREACHABLE. */
+  /**
+   * Fetches a manifest by tag or digest, verifying the latter.
+   * @throws NS_E_IMAGE, NS_E_UNREACHABLE
+   */
   async manifest({ repository }: ImageReference, which: string, signal: AbortSignal): Promise<Uint8Array> {
     const response = await this.#get(repository, `${repository}/manifests/${which}`, signal)
     const bytes = await readToParse(bodyOf(response, signal), signal)
@@ -130,7 +130,7 @@ export class RegistryClient {
       return new NightshiftError(
         'NS_E_IMAGE',
         `the registry ${this.#host} refuses ${path}: ` +
-          (this.#credentials === undefined ? 'it wants a login' : 'the login is not accepted'),
+          (this.#credentials === undefined ? 'authentication is required' : 'the login is not accepted'),
         { remedy: 'set "private_image": true, "username" and "token" in the block\'s platform_config' }
       )
     }
@@ -204,14 +204,14 @@ export class RegistryClient {
         'NS_E_UNREACHABLE',
         `the registry ${this.#host} cannot be reached: ` +
           (slow.signal.aborted ? `no answer within ${ANSWER_MS / 1000} s` : errorMessage(cause ?? error)),
-        { remedy: 'check the name and the connection, or bring the image with "nightshift image import"' }
+        { remedy: 'check the name and the connection, or add the image with "nightshift image import"' }
       )
     } finally {
       clearTimeout(timer)
     }
   }
 
-  /** Follows redirects by hand, because a registry must not choose what this machine asks. */
+  /** Follows redirects manually, checking each target to prevent SSRF. */
   async #follow(start: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
     let url = new URL(start)
     for (let left = MOST_REDIRECTS; left > 0; left--) {
@@ -221,12 +221,12 @@ export class RegistryClient {
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
         redirect: 'manual',
-        // the types of browsers do not know it
+        // Missing from the DOM fetch types.
         ...({ dispatcher: this.#dispatcher } as object),
         signal
       })
       if (response.status === 401 && !isFirstHost) {
-        // it would choose who is shown the login
+        // A redirect target's challenge could send the credentials anywhere.
         await response.body?.cancel()
         throw this.#refusal(401, new URL(start).pathname)
       }
@@ -235,20 +235,20 @@ export class RegistryClient {
       await response.body?.cancel()
       url = this.#target(location, url)
     }
-    throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} redirects without end`)
+    throw new NightshiftError('NS_E_UNREACHABLE', `the registry ${this.#host} redirects too many times`)
   }
 
-  /** An address such as `blob:https://host/` has the origin of that host, and is not there. */
+  /** Allows only http(s): `blob:https://host/` would pass the same-origin check. */
   #target(location: string, from: URL): URL {
     const url = URL.canParse(location, from) ? new URL(location, from) : undefined
     if (url?.protocol === 'https:' || url?.protocol === 'http:') return url
-    throw new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} redirects to what is no web address`)
+    throw new NightshiftError('NS_E_IMAGE', `the registry ${this.#host} redirects to a non-HTTP URL`)
   }
 
   /**
-   * Checks an address that a registry names: it must have TLS, or be on this machine as the registry is, and no
-   * registry may make this machine ask its own network but one that is part of it. A neighbour with a public address
-   * may be a stranger's, and leads only to others like it.
+   * SSRF check for a URL supplied by the registry. TLS is required unless both are on loopback, and only a private
+   * registry may refer to private addresses. A neighbour with a public address may be untrusted, so among those it may
+   * refer only to other such neighbours.
    */
   async #checkAddress(url: URL): Promise<void> {
     if (isLoopback(this.#host) && isLoopback(url.host)) return
@@ -261,7 +261,7 @@ export class RegistryClient {
     throw new NightshiftError(
       'NS_E_IMAGE',
       `the registry ${this.#host} leads to ${url.origin}, which is not a public address with TLS`,
-      { remedy: 'get the image from another registry, or bring it with "nightshift image import"' }
+      { remedy: 'get the image from another registry, or add it with "nightshift image import"' }
     )
   }
 
@@ -269,7 +269,7 @@ export class RegistryClient {
     return await this.#addressesOf(new URL(this.#base).hostname)
   }
 
-  /** Each name is looked up once: its server could give one address to a check, and another one to a connection. */
+  /** Resolves each name once, to prevent DNS rebinding between the check and the connection. */
   async #addressesOf(host: string): Promise<LookupAddress[]> {
     const found = this.#addresses.get(host) ?? addressesOfName(host.replace(/^\[|\]$/g, ''))
     this.#addresses.set(host, found)
@@ -280,7 +280,7 @@ export class RegistryClient {
 const isInnerOne = ({ address }: LookupAddress): boolean => isInnerAddress(address)
 const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(address)
 
-/** The token from a login service; undefined when a header cannot carry it. */
+/** Extracts the bearer token. Undefined if it is not a valid header value. */
 function tokenOf(answer: string): string | undefined {
   try {
     const { token, access_token: accessToken } = JSON.parse(answer) as { token?: unknown; access_token?: unknown }
@@ -291,7 +291,6 @@ function tokenOf(answer: string): string | undefined {
   }
 }
 
-/** Whether a host can only be this machine. */
 export function isLoopback(host: string): boolean {
   const name = host.replace(/:\d+$/, '')
   return name === 'localhost' || name === '[::1]' || /^127\.\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(name)
@@ -299,18 +298,18 @@ export function isLoopback(host: string): boolean {
 
 let received = 0
 
-/** What registries have sent to this process so far, bytes. A stranger can have gigabytes fetched by naming them. */
+/** Total bytes received from registries. Tracked because an untrusted peer can trigger gigabytes of downloads. */
 export function registryTraffic(): number {
   return received
 }
 
 async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-  if (body === null) throw new NightshiftError('NS_E_UNREACHABLE', 'the registry sent an answer without content')
+  if (body === null) throw new NightshiftError('NS_E_UNREACHABLE', 'the registry sent an empty response')
   try {
     for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
       received += bytes.byteLength
       yield bytes
-      // after the last bytes `fetch` of Node 20 would give neither an end nor an error
+      // If aborted after the last bytes, Node 20's `fetch` would hang.
       signal.throwIfAborted()
     }
   } catch (error) {
@@ -319,14 +318,19 @@ async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<
   }
 }
 
-/** Reads a short document. Throws NS_E_IMAGE as soon as it is longer. */
+/**
+ * Buffers a small document.
+ * @throws NS_E_IMAGE as soon as it exceeds the limit
+ */
 export async function readAll(data: AsyncIterable<Uint8Array>, most = MAX_DOCUMENT_BYTES): Promise<Uint8Array> {
   const tooLong = (): NightshiftError =>
-    new NightshiftError('NS_E_IMAGE', `a registry sent more than ${most} bytes where a short document belongs`)
+    new NightshiftError('NS_E_IMAGE', `a registry sent more than ${most} bytes of metadata`)
   return await gather(data, most, tooLong)
 }
 
-/** The same for a caller that parses it at once. A few kilobytes of gzip can be JSON that takes most of a second. */
+/**
+ * Like `readAll`, then waits for a parsing slot: a few KB of gzip can expand to JSON that blocks for nearly a second.
+ */
 export async function readToParse(
   data: AsyncIterable<Uint8Array>,
   signal: AbortSignal,

@@ -10,17 +10,14 @@ import { textLines } from '../../fs/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
 import { type KeepName, withNameMemory } from './name-memory.ts'
 
-/**
- * One entry of a layer. Contents are in files named by numbers, so that nothing a layer says is ever a path of this
- * machine.
- */
+/** A layer entry. Contents are stored in numbered files, so untrusted names never become host paths. */
 export type LayerEntry =
   | { readonly kind: 'folder'; readonly path: string; readonly mode: number }
   | { readonly kind: 'file'; readonly path: string; readonly content: number }
   | { readonly kind: 'link'; readonly path: string; readonly to: string }
-  /** another name of a file that came before */
+  /** hard link to an earlier file */
   | { readonly kind: 'same'; readonly path: string; readonly as: string }
-  /** what lower layers have there is gone; `inside`: only what is in the folder */
+  /** whiteout; with `inside`, an opaque directory */
   | { readonly kind: 'gone'; readonly path: string; readonly inside: boolean }
 
 export interface UnpackedLayer {
@@ -36,21 +33,21 @@ export interface UnpackOptions {
 }
 
 const MAX_ENTRIES = 1_000_000
-/** All names and links of a layer together: they are held in memory. */
+/** Total size of a layer's paths and link targets, which are held in memory. */
 const MOST_NAME_BYTES = 128 * 1024 * 1024
 const PATH_BYTES = 4096
 const NAME_BYTES = 255
-/** What may come before an entry: its header, and the long names and attributes that belong to it. */
+/** Maximum size of an entry's headers, including long names and PAX attributes. */
 const HEADER_BYTES = 16 * 1024 * 1024
-/** What a file takes on most disks beside its content, however small it is. */
+/** Typical per-file disk overhead. */
 const ENTRY_BYTES = 4096
 
-/** Rights that stay: only this node changes an image, and no file lends its owner to others. */
+/** Permission mask: no group or world write, no setuid or setgid. */
 const MODE = 0o755
 
-/** A line with the bytes, then lines with a list of entries each: one text of them all would block this process. */
+/** The byte count, then one batch of entries per line. A single JSON document would block the event loop. */
 const INDEX = 'entries.jsonl'
-/** A line is in memory before its names are counted, and one entry can take 100 KB there. */
+/** Small, because a line is loaded before it is charged, and one entry can take 100 KB. */
 const ENTRIES_IN_LINE = 50
 
 /** Whether a layer was unpacked into this folder. */
@@ -58,7 +55,7 @@ export function hasLayer(dir: string): boolean {
   return existsSync(join(dir, INDEX))
 }
 
-/** The layer that was unpacked into this folder; undefined without one. */
+/** Reads an unpacked layer's index. Undefined if there is none. */
 export async function readLayer(dir: string, keep: KeepName): Promise<UnpackedLayer | undefined> {
   if (!hasLayer(dir)) return undefined
   const lines = textLines(join(dir, INDEX))
@@ -82,14 +79,14 @@ function* linesOf({ entries, bytes }: UnpackedLayer): Generator<string> {
     yield `${JSON.stringify(entries.slice(at, at + ENTRIES_IN_LINE))}\n`
 }
 
-/** The file of this machine with a content of the layer. */
+/** Host path of a numbered content file. */
 export function contentFile(dir: string, content: number): string {
   return join(dir, 'files', String(Math.floor(content / 1000)), String(content))
 }
 
 /**
- * Unpacks a verified layer into a folder. Devices and pipes are left out.
- * @throws NS_E_IMAGE for names that lead out of the image, or without end
+ * Unpacks a verified layer into a directory, skipping devices and FIFOs.
+ * @throws NS_E_IMAGE on path traversal or an exceeded limit
  */
 export async function unpackLayer(
   packed: string,
@@ -117,7 +114,7 @@ async function unpack(
     const file = createReadStream(packed)
     const data = inflate === undefined ? file : file.pipe(inflate)
     file.on('error', error => tar.destroy(error))
-    // it may be stopped before its reading has begun, which then fails
+    // It may be destroyed before reading starts. The read then reports the error.
     inflate?.on('error', () => undefined)
     const counted = async function* (): AsyncGenerator<Uint8Array> {
       for await (const bytes of data as AsyncIterable<Uint8Array>) yield reader.passed(bytes)
@@ -131,7 +128,7 @@ async function unpack(
       file.destroy()
       inflate?.destroy()
     }
-    // its check may have read on where this reader stopped, and all images with this layer would lack the rest
+    // Verification may have read further than this pass, which would cache a truncated layer for every image.
     requireAllRead(inflate, (await stat(packed)).size)
     const layer = { entries: reader.entries, bytes: reader.bytes }
     await writeFile(join(building, INDEX), linesOf(layer))
@@ -139,7 +136,7 @@ async function unpack(
     await rename(building, dir)
     return layer
   } catch (error) {
-    // they may count no more, and the folder can take minutes to go
+    // Free the entries now: they may no longer be charged, and the removal can take minutes.
     reader.entries.length = 0
     await removeFolder(building)
     signal.throwIfAborted()
@@ -177,11 +174,11 @@ class LayerReader {
   readonly #keep: KeepName
   readonly #options: UnpackOptions
   readonly entries: LayerEntry[] = []
-  /** on the disk; from the start those of its three folders and its index */
+  /** disk usage, starting with three directories and the index */
   bytes = 4 * ENTRY_BYTES
   #contents = 0
   #nameBytes = 0
-  /** bytes since the last entry began, and how many of them may be its content */
+  /** bytes read since the last entry began, and its declared size */
   #since = 0
   #expected = 0
 
@@ -191,10 +188,10 @@ class LayerReader {
     this.#keep = keep
   }
 
-  /** Headers without entries count for nothing else, and pack so well that a small layer could go on for hours. */
+  /** Guards against a decompression bomb of headers, which no other limit counts and which could run for hours. */
   passed(bytes: Uint8Array): Uint8Array {
     this.#since += bytes.byteLength
-    if (this.#since > this.#expected + HEADER_BYTES) throw malformed('has a header without end')
+    if (this.#since > this.#expected + HEADER_BYTES) throw malformed('has an oversized header')
     return bytes
   }
 
@@ -203,11 +200,11 @@ class LayerReader {
     this.#since = 0
     this.#expected = header.size ?? 0
     if (this.entries.length >= MAX_ENTRIES) throw malformed(`has more than ${MAX_ENTRIES} files`)
-    // as it is kept: some characters take six times as much there
+    // Measure as stored: JSON escapes take up to six bytes per character.
     const nameBytes = Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
     this.bytes += ENTRY_BYTES + nameBytes
     this.#nameBytes += nameBytes
-    if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('has names without end')
+    if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('exceeds the total path length limit')
     this.#keep(nameBytes)
     this.#options.chargeInode?.()
     // the reader would drop such a file, or return it without its holes
@@ -236,8 +233,8 @@ class LayerReader {
       case 'directory':
         return { kind: 'folder', path, mode: this.#modeOf(entry) }
       case 'symlink':
-        if (!linkname || linkname.includes('\0')) throw malformed('has a link that leads nowhere')
-        if (Buffer.byteLength(linkname) > PATH_BYTES) throw malformed('has a link that is too long')
+        if (!linkname || linkname.includes('\0')) throw malformed('has an invalid symlink target')
+        if (Buffer.byteLength(linkname) > PATH_BYTES) throw malformed('has a symlink target that is too long')
         return { kind: 'link', path, to: linkname }
       case 'link':
         return { kind: 'same', path, as: safePath(linkname ?? '') }
@@ -276,13 +273,13 @@ class LayerReader {
 /** Relative, without empty names, `.` and `..`; empty for the root itself. */
 function safePath(name: string): string {
   const names = name.split('/').filter(part => part !== '' && part !== '.')
-  if (names.includes('..')) throw malformed('has a name that leads out of it')
+  if (names.includes('..')) throw malformed('has a path that escapes its root')
   if (
     name.includes('\0') ||
     Buffer.byteLength(name) > PATH_BYTES ||
     names.some(it => Buffer.byteLength(it) > NAME_BYTES)
   )
-    throw malformed('has a name that no file can have')
+    throw malformed('has an invalid file name')
   return names.join('/')
 }
 

@@ -3,32 +3,32 @@ import { join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
 import { runOrThrow, runTool } from './programs.ts'
 
-/** A package that apt chose, with everything that pins it. */
+/** A package version resolved by apt. */
 interface DebianPackage {
   readonly name: string
   readonly version: string
-  /** packed */
+  /** compressed size */
   readonly size: number
 }
 
-/** What a step of a build tells the person who waits. */
+/** Reports the progress of a build step. */
 export type Tell = (text: string, progress?: { readonly done: number; readonly total: number }) => void
 
 interface AptOptions {
-  /** for lists of packages that the system lacks; the system itself is never changed */
+  /** holds private package indexes; the system's are never modified */
   readonly cacheDir: string
   readonly signal: AbortSignal
   readonly tell: Tell
 }
 
-/** Packages that only matter where packages are installed by their own scripts. */
+/** Packages that only matter when maintainer scripts run. */
 const LEFT_OUT = /^(dpkg|debconf|cdebconf|init-system-helpers|perl-base|tar|libgl1-mesa-dri|libllvm.*)$/
 
-/** Lists of packages that are older name versions that are gone, milliseconds. */
+/** Older package indexes may list versions that are no longer available. */
 const FRESH_MS = 24 * 3600 * 1000
 const SYSTEM_LISTS = '/var/lib/apt/lists'
 
-/** Gets packages of this machine's Debian or Ubuntu, without root and without installing them. */
+/** Downloads packages for the host's Debian or Ubuntu release, without root and without installing them. */
 export class Apt {
   readonly #options: AptOptions
   #lists: readonly string[] = []
@@ -38,9 +38,9 @@ export class Apt {
   }
 
   /**
-   * Unpacks packages below `root`, with those that they need on an empty system. Their own scripts do not run.
-   * @param alone without what they need
-   * @throws NS_E_IMAGE when one is unknown
+   * Extracts packages and their full dependency closure under `root`. Maintainer scripts do not run.
+   * @param alone skip dependencies
+   * @throws NS_E_IMAGE for an unknown package
    */
   async unpack(names: readonly string[], root: string, { alone = false } = {}): Promise<void> {
     const debs = `${root}.debs`
@@ -71,7 +71,7 @@ export class Apt {
   async #choose(names: readonly string[]): Promise<readonly DebianPackage[]> {
     const { cacheDir, signal } = this.#options
     const status = join(cacheDir, 'apt', 'empty-status')
-    // by the umask, a group could put a link in the place of that file
+    // With a permissive umask, the group could replace the file with a symlink.
     await mkdir(join(cacheDir, 'apt'), { recursive: true, mode: 0o700 })
     await writeFile(status, '')
     const { code, stdout, tail } = await runTool(
@@ -116,7 +116,7 @@ export class Apt {
     }
   }
 
-  /** A fresh machine has no lists, and only root could get them for all. */
+  /** Fetches private package indexes: a fresh machine has none, and updating the system's needs root. */
   async #readLists(): Promise<void> {
     const { cacheDir, signal, tell } = this.#options
     tell('reading the lists of Debian packages')

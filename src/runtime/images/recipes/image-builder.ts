@@ -22,44 +22,46 @@ import { keyOf, type PackageFile, type Recipe } from './recipe.ts'
 import { finishRoot, ROOT_LAYOUT_VERSION } from './root-filesystem.ts'
 
 interface BuilderOptions {
-  /** everything here can be made again; all commands of a user share it */
+  /** disposable cache, shared by all of a user's commands */
   readonly cacheDir: string
   readonly signal: AbortSignal
   readonly tell: Tell
 }
 
-/** An image that was made here. */
 export interface BuiltImage {
-  /** hex hash of its config, which names its whole content */
+  /** hex digest of the config, which identifies the image */
   readonly id: string
-  /** packed */
+  /** compressed size */
   readonly bytes: number
   /** the image in the form of `docker save` */
   readonly archive: (name: string, signal: AbortSignal) => AsyncIterable<Uint8Array>
 }
 
 interface Layer extends ImagePart {
-  /** hash of the unpacked layer, as image configs name it */
+  /** digest of the uncompressed layer */
   readonly diffId: string
 }
 
-/** A part of an image, and how it is made. */
+/** A build step that produces one layer. */
 interface Step {
-  /** hash of all that goes into it */
+  /** cache key over all its inputs */
   readonly key: string
   readonly make: (root: string) => Promise<void>
 }
 
 const SHELL = ['busybox-static']
-/** Python, and what compiled packages expect to find beside it. */
+/** Python and the shared libraries that binary wheels expect. */
 const PYTHON = ['python3', 'libstdc++6', 'libgomp1']
 const PIP = ['python3-pip', 'python3-setuptools', 'python3-wheel']
-/** Such requirements mean other packages in each folder: a stranger's would get the user's without a question. */
+/**
+ * Requirements that reference local files are cached per directory. Otherwise an untrusted recipe could obtain the
+ * user's cached packages without approval.
+ */
 const NAMES_FILES = /^[ \t]*(-[rcf]|--(requirem|con|find))/m
 
 /**
- * Makes container images out of packages, without a container engine and without root. Each part of a recipe becomes a
- * layer, which is kept under the hash of all that went into it: images with the same parts share them.
+ * Builds container images from packages, without a container engine or root. Each part of a recipe becomes a layer,
+ * cached by the hash of its inputs and shared between images.
  */
 export class ImageBuilder {
   readonly #options: BuilderOptions
@@ -74,8 +76,9 @@ export class ImageBuilder {
   }
 
   /**
-   * The image of a recipe; a second call finds all its layers. Throws NS_E_IMAGE.
-   * @param beforeMaking called where one is missing: what `isBuilt` said ends with any change to the files of a model
+   * Builds a recipe, reusing cached layers.
+   * @param beforeMaking called on a cache miss, which a changed model file can cause even after `isBuilt`
+   * @throws NS_E_IMAGE
    */
   async build(recipe: Recipe, beforeMaking?: () => Promise<void>): Promise<BuiltImage> {
     const steps = await this.#steps(recipe)
@@ -114,7 +117,7 @@ export class ImageBuilder {
     }
   }
 
-  /** Whether `build` would have nothing to make. */
+  /** Whether every layer is cached. */
   async isBuilt(recipe: Recipe): Promise<boolean> {
     return await this.#areMade(await this.#steps(recipe))
   }
@@ -124,7 +127,7 @@ export class ImageBuilder {
     return true
   }
 
-  /** Puts files out of packages into a folder. */
+  /** Extracts files from packages into a directory. */
   async placeFiles(files: readonly PackageFile[], target: string): Promise<void> {
     const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython() }
     await this.#making(async work => await placePackageFiles(files, target, work, sources))
@@ -155,7 +158,7 @@ export class ImageBuilder {
         make: async (root: string) => await placeModel(model, dir, root, this.#options)
       }))
     )
-    // a script may put something else in the place of a model, which then must not stay in a layer of its own
+    // A script may replace a model, so the original must not remain in a separate layer.
     if (script === undefined) steps.push(...placed)
     if (files.length > 0 || script !== undefined)
       steps.push({
@@ -187,7 +190,7 @@ export class ImageBuilder {
     await own.run([join(dir, run)], { signal, what: `running ${run}`, cwd: root, packages })
   }
 
-  /** Python and pip for the work of this class, of the same version as in the images. */
+  /** The builder's own Python and pip, of the same version as in the images. */
   async #ownPython(): Promise<RootPython> {
     return await (this.#python ??= (async () => {
       const place = join(this.#dir, `pip-${keyOf(await systemName(), PYTHON, PIP)}`)
@@ -217,7 +220,7 @@ export class ImageBuilder {
     })
   }
 
-  /** A kept layer in a root folder: models need not come again when only a script changes. */
+  /** Extracts a cached layer into `root`, so that changing a script does not download the models again. */
   async #unpackLayer(step: Step, root: string): Promise<void> {
     await this.#layer(step)
     await runOrThrow('tar', ['-C', root, '-xzf', this.#archiveOf(step.key)], {
@@ -249,7 +252,7 @@ export class ImageBuilder {
   }
 }
 
-/** Packs a folder so that equal files give equal bytes. */
+/** Packs a directory reproducibly. */
 async function packLayer(root: string, file: string, { signal, tell }: BuilderOptions): Promise<Layer> {
   const total = Number.parseInt(await runOrThrow('du', ['-sb', root], { signal, what: 'measuring a layer' }))
   let done = 0
@@ -276,7 +279,7 @@ async function packLayer(root: string, file: string, { signal, tell }: BuilderOp
       plain.update(bytes)
       done += bytes.length
     }),
-    // stronger compression costs more time than it saves on the way to the workers of one house
+    // Stronger compression costs more time than it saves on a LAN.
     createGzip({ level: 1 }),
     passing(bytes => {
       packed.update(bytes)
@@ -299,7 +302,7 @@ function passing(look: (bytes: Buffer) => void): Transform {
   })
 }
 
-/** Another process may have made the same meanwhile. */
+/** Tolerates another process having created the target concurrently. */
 async function moveUnlessThere(from: string, to: string): Promise<void> {
   try {
     await rename(from, to)
@@ -308,7 +311,7 @@ async function moveUnlessThere(from: string, to: string): Promise<void> {
   }
 }
 
-/** Packages of one release and architecture fit together, those of others are other packages. */
+/** Distribution, release and architecture, for cache keys. */
 async function systemName(): Promise<string> {
   const text = await readFile('/etc/os-release', 'utf8').catch(() => '')
   const [id, version] = ['ID', 'VERSION_ID'].map(name => new RegExp(`^${name}="?([^"\n]*)`, 'm').exec(text)?.[1] ?? '')

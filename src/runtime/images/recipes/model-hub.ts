@@ -12,32 +12,30 @@ import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
 import type { Tell } from './debian.ts'
 
-/** A file of a model. */
 interface HubFile {
   readonly url: string
   readonly path: string
   readonly size: number
-  /** hex: SHA-256, or for small files that of git */
+  /** hex SHA-256, or the git blob hash for small files */
   readonly hash: string
 }
 
-/** Weights in formats other than safetensors: the same numbers again, for other programs. */
+/** Weight formats that are redundant when safetensors are available. */
 const OTHER_WEIGHTS = /\.(bin|h5|msgpack|ot|pt|pth|ckpt|onnx|onnx_data|tflite)$|^(onnx|openvino|coreml)\//
 
-/** Longest description of a model, bytes. */
+/** Maximum size of a model's metadata. */
 const MAX_ABOUT_BYTES = 16 * 1024 * 1024
 const MAX_REDIRECTS = 5
-/** Longest silence of the hub, seconds. */
+/** Default idle timeout. */
 const SILENCE_S = 60
-/** What timers can count, seconds. */
+/** Keeps the timeout within the range of timers. */
 const MAX_SILENCE_S = 86_400
-/** Where companies and systems keep the certificates that they trust. */
+/** The system CA bundle, including any corporate CAs. */
 const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
 
 /**
- * Gets models from Hugging Face's hub, or from one that speaks as it does. It obeys the variables that people set for
- * Hugging Face's own programs: HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE, HF_HUB_DOWNLOAD_TIMEOUT, and those of proxies and
- * certificates.
+ * Downloads models from the Hugging Face Hub or a compatible server. Honours HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE,
+ * HF_HUB_DOWNLOAD_TIMEOUT and the proxy and CA variables.
  */
 export class ModelHub {
   readonly #url: string
@@ -52,10 +50,10 @@ export class ModelHub {
   }
 
   /**
-   * Gets files of a model, each checked by its hash.
-   * @param name OWNER/NAME, perhaps with @REVISION
-   * @param patterns which files; without them all, but weights in one format only
-   * @returns the commit that the revision stands for
+   * Downloads a model's files and verifies their hashes.
+   * @param name OWNER/NAME[@REVISION]
+   * @param patterns file globs; by default all files, with weights in one format only
+   * @returns the resolved commit
    * @throws NS_E_UNREACHABLE, NS_E_IMAGE
    */
   async fetch(name: string, patterns: readonly string[] | undefined, dir: string): Promise<string> {
@@ -120,7 +118,7 @@ export class ModelHub {
   async #download({ url, path, size, hash }: HubFile, dir: string, count: (bytes: number) => void): Promise<void> {
     const response = await this.#ask(url)
     const target = join(dir, path)
-    // small files have the hash that git gives them
+    // Small files carry a git blob hash.
     const hasher = hash.length === 40 ? createHash('sha1').update(`blob ${size}\0`) : createHash('sha256')
     let seen = 0
     await mkdir(dirname(target), { recursive: true })
@@ -143,8 +141,8 @@ export class ModelHub {
       throw this.#explained(error)
     }
     if (seen !== size || hasher.digest('hex') !== hash)
-      throw new NightshiftError('NS_E_IMAGE', `${url} is not the file that the hub has a hash of`, {
-        remedy: 'try again; if it stays so, the hub or something on the way to it is broken'
+      throw new NightshiftError('NS_E_IMAGE', `${url} does not match the hash published by the hub`, {
+        remedy: 'try again; if it persists, the hub or a proxy is corrupting the download'
       })
   }
 
@@ -177,8 +175,8 @@ export class ModelHub {
       throw new NightshiftError('NS_E_UNREACHABLE', `the model hub answered ${url} with status ${status}: ${why}`, {
         remedy: 'try again later'
       })
-    throw new NightshiftError('NS_E_IMAGE', `the model hub does not give ${url}: ${why || `status ${status}`}`, {
-      remedy: 'check the name; for a model that asks for consent, give it on its page and set HF_TOKEN'
+    throw new NightshiftError('NS_E_IMAGE', `the model hub refused ${url}: ${why || `status ${status}`}`, {
+      remedy: 'check the name; for a gated model, accept its terms on the hub and set HF_TOKEN'
     })
   }
 
@@ -193,7 +191,7 @@ export class ModelHub {
   }
 
   #nonsense(url: string): NightshiftError {
-    return new NightshiftError('NS_E_UNREACHABLE', `${url} does not answer as a model hub does`, {
+    return new NightshiftError('NS_E_UNREACHABLE', `${url} returned an invalid model hub response`, {
       remedy: 'check HF_ENDPOINT'
     })
   }
@@ -201,7 +199,6 @@ export class ModelHub {
 
 const FOLDER_REMEDY = 'a model that is on this machine is named with "folder"'
 
-/** What the hub says of a model. */
 const AboutSchema = Type.Object({
   sha: Type.String({ pattern: '^[0-9a-f]{40}$' }),
   siblings: Type.Array(Type.Object({ rfilename: Type.String() }))
@@ -220,7 +217,7 @@ function chosen(all: readonly string[], patterns: readonly string[] | undefined,
   return all.filter(path => picomatch.isMatch(path, [...patterns]))
 }
 
-/** Goes on where a connection broke, and through the proxy that the environment names. */
+/** Resumes interrupted downloads and uses the proxy from the environment. */
 async function dispatcher(): Promise<Dispatcher> {
   const wanted = Number(process.env['HF_HUB_DOWNLOAD_TIMEOUT'] ?? SILENCE_S)
   const silenceMs = Math.min(wanted > 0 ? wanted : SILENCE_S, MAX_SILENCE_S) * 1000
@@ -234,7 +231,7 @@ async function dispatcher(): Promise<Dispatcher> {
   )
 }
 
-/** Those that Node brings, those of the system, and those that the user named. */
+/** Node's, the system's and user-configured CA certificates. */
 async function certificates(): Promise<string[]> {
   const files = [process.env['SSL_CERT_FILE'], process.env['NODE_EXTRA_CA_CERTS'], SYSTEM_CERTIFICATES]
   const texts = [...new Set(files)].map(async file =>

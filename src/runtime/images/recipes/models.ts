@@ -10,13 +10,13 @@ import type { ModelPart } from './recipe.ts'
 import { containsPath } from '../../../fs/entries.ts'
 import { fileBytes } from '../../../fs/read-file.ts'
 
-/** Where models lie in an image: each in the folder OWNER/NAME. */
+/** Image directory that holds each model under OWNER/NAME. */
 const MODELS = 'models'
 
-/** Lets Hugging Face's libraries find models there by name, and keeps them from asking the hub. */
+/** Makes Hugging Face libraries resolve models from that directory, offline. */
 export const MODEL_VARIABLES = [`HF_HUB_CACHE=/${MODELS}`, 'HF_HUB_OFFLINE=1'] as const
 
-/** Puts a model into a root folder, where apps find it by path and by name. */
+/** Installs a model under `root`, loadable by path or by name. */
 export async function placeModel(
   { name, files, folder }: ModelPart,
   dir: string,
@@ -30,7 +30,7 @@ export async function placeModel(
   if (folder === undefined) revision = await new ModelHub(options).fetch(name, files, target)
   else await copyModel(resolve(dir, folder), files, target)
 
-  // the form in which Hugging Face's libraries keep what they fetched
+  // Hugging Face cache layout.
   const kept = join(root, MODELS, `models--${model.replace('/', '--')}`)
   await mkdir(join(kept, 'refs'), { recursive: true })
   await mkdir(join(kept, 'snapshots'))
@@ -38,7 +38,7 @@ export async function placeModel(
   await symlink(relative(join(kept, 'snapshots'), target), join(kept, 'snapshots', revision))
 }
 
-/** Changes with the files of a model's folder. Undefined for a model of the hub, of which the first answer is kept. */
+/** Cache key input for a local model's files. Undefined for a hub model, whose first download stays cached. */
 export async function folderState({ folder, files }: ModelPart, dir: string): Promise<unknown> {
   if (folder === undefined) return undefined
   const place = resolve(dir, folder)
@@ -54,7 +54,7 @@ async function copyModel(from: string, files: readonly string[] | undefined, to:
   for (const path of await modelFiles(from, files)) {
     await mkdir(dirname(join(to, path)), { recursive: true })
     const mode = (await stat(join(from, path))).mode & 0o777
-    // models are often kept with a team, and all users of a coordinator can read its images
+    // Use a checked read: model directories are often shared, and every user of a coordinator can read its images.
     await writeFile(join(to, path), fileBytes(join(from, path), { highWaterMark: 1024 * 1024 }))
     await chmod(join(to, path), mode)
   }
@@ -64,7 +64,7 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
   const wanted = picomatch([...patterns])
   const paths = await readdir(dir, { recursive: true }).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_IMAGE', `the folder of a model cannot be read: ${errorMessage(cause)}`, {
-      remedy: 'correct "folder" in image.json; it begins in the folder of that file'
+      remedy: 'correct "folder" in image.json; it is relative to that file'
     })
   })
   const found: string[] = []
@@ -77,14 +77,14 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
 }
 
 /**
- * A link may have come with the model of a stranger, and workers get the image.
- * @throws NS_E_PATH_UNSAFE where one leads away, or to something hidden
+ * A symlink in an untrusted model could leak local files to workers through the image.
+ * @throws NS_E_PATH_UNSAFE if one escapes the directory or targets a hidden file
  */
 async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
   const away = await placeBehindLink(dir)
   if (away !== undefined) throw ledByLink(dir, away)
   const root = await realpath(dir)
-  // Hugging Face's libraries keep the content of their snapshots beside them
+  // Hugging Face snapshots link into a sibling blobs directory.
   const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
   for (const path of paths) {
     const place = await realpath(join(root, path))

@@ -13,15 +13,15 @@ import type { PackageFile } from './recipe.ts'
 
 interface Sources {
   readonly apt: Apt
-  /** asked for only when a file comes from PyPI */
+  /** called only for files from PyPI */
   readonly python: () => Promise<RootPython>
   readonly signal: AbortSignal
   readonly tell: Tell
 }
 
 /**
- * Puts files out of packages below `target`. Each package is fetched once.
- * @param work an empty folder that is closed to other users
+ * Extracts files from packages into `target`, downloading each package once.
+ * @param work an empty private directory
  */
 export async function placePackageFiles(
   files: readonly PackageFile[],
@@ -49,7 +49,7 @@ async function fetchPackage(from: string, dir: string, { apt, python, signal, te
     await mkdir(packed, { recursive: true })
     await runOrThrow('npm', ['pack', '--silent', '--ignore-scripts', '--pack-destination', packed, name], {
       signal,
-      // npm obeys the settings of any project above, and another user can make one of /tmp
+      // npm loads config from any ancestor project, and another user could plant one in /tmp.
       cwd: '/',
       what: `getting ${name}`
     })

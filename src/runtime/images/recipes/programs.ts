@@ -6,26 +6,26 @@ interface ProgramOptions {
   readonly signal: AbortSignal
   readonly cwd?: string
   readonly env?: Readonly<Record<string, string>>
-  /** hears every line that the program prints, as it comes */
+  /** called for each line of output */
   readonly onLine?: (line: string) => void
 }
 
 interface Ended {
   readonly code: number
   readonly stdout: string
-  /** the last of what it printed on either stream */
+  /** last lines of stdout and stderr */
   readonly tail: string
 }
 
 const MOST_TEXT = 16 * 1024 * 1024
 const TAIL_LINES = 12
 
-/** From Node 22 on, npm runs the compiled code in /tmp/node-compile-cache, also where another user has put it there. */
+/** Since Node 22, npm loads code from /tmp/node-compile-cache, which another user could poison. */
 export const WITHOUT_COMPILE_CACHE = { NODE_DISABLE_COMPILE_CACHE: '1' }
 
 /**
- * Runs a program of this machine to its end. It ends with this process, however that one ends.
- * @throws NS_E_IMAGE when the program is missing; the reason of `signal` when that aborts
+ * Runs a host program to completion. It is killed if this process dies.
+ * @throws NS_E_IMAGE if the program is missing, or the abort reason
  */
 export async function runTool(
   program: string,
@@ -66,7 +66,7 @@ export async function runTool(
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     throw new NightshiftError('NS_E_IMAGE', 'images can be made from packages on Debian and Ubuntu only', {
-      remedy: 'make the image there, or with a container engine, and bring it with "nightshift image import"',
+      remedy: 'make the image there, or with a container engine, and add it with "nightshift image import"',
       cause: error
     })
   } finally {
@@ -74,7 +74,7 @@ export async function runTool(
   }
 }
 
-/** The same; throws NS_E_IMAGE with the end of what the program printed when it fails. */
+/** Like `runTool`, but throws NS_E_IMAGE with the output tail on a non-zero exit. */
 export async function runOrThrow(
   program: string,
   args: readonly string[],
@@ -83,6 +83,6 @@ export async function runOrThrow(
   const { code, stdout, tail } = await runTool(program, args, options)
   if (code === 0) return stdout
   throw new NightshiftError('NS_E_IMAGE', `${options.what} failed:\n${tail}`, {
-    remedy: options.remedy ?? 'see what it printed; where the network was at fault, run the command again'
+    remedy: options.remedy ?? 'check the output above; retry if it was a network error'
   })
 }

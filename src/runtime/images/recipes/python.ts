@@ -10,16 +10,16 @@ const SITE = 'usr/lib/python3/dist-packages'
 
 interface RunOptions {
   readonly signal: AbortSignal
-  /** begins the sentence about a failure */
+  /** names the operation in error messages */
   readonly what: string
   readonly cwd?: string
-  /** folder with further packages, made by `install` */
+  /** extra packages, as installed by `install` */
   readonly packages?: string
   readonly onLine?: (line: string) => void
   readonly remedy?: string
 }
 
-/** The Python and pip in an unpacked root folder. This machine needs none of its own. */
+/** Runs Python and pip from an extracted root filesystem, so the host needs neither. */
 export class RootPython {
   readonly #root: string
   readonly #loader: string
@@ -44,7 +44,7 @@ export class RootPython {
       this.#loader,
       ['--library-path', this.#libraries, join(this.#root, 'usr/bin/python3'), ...args],
       {
-        // Python would load modules from the folder in which the command was called
+        // Python would otherwise import modules from the caller's working directory.
         cwd: '/',
         ...options,
         env: {
@@ -58,7 +58,7 @@ export class RootPython {
     )
   }
 
-  /** Installs the packages of a requirements file below `target`, which becomes part of a root folder. */
+  /** Installs a requirements file into the root filesystem at `target`. */
   async install(
     requirements: string,
     target: string,
@@ -79,7 +79,7 @@ export class RootPython {
     await moveScripts(join(site, 'bin'), join(target, 'usr/local/bin'))
   }
 
-  /** Downloads one package as its maker packed it. Returns the path of the file. */
+  /** Downloads one wheel or source distribution and returns its path. */
   async download(requirement: string, dir: string, signal: AbortSignal, isSource: boolean): Promise<string> {
     await mkdir(dir, { recursive: true })
     const kind = isSource ? ['--no-binary', ':all:', '--no-build-isolation'] : ['--only-binary', ':all:']
@@ -93,7 +93,7 @@ export class RootPython {
   }
 }
 
-/** Commands that packages bring begin with the path of the Python that installed them. */
+/** Moves console scripts and rewrites their shebangs, which point at the builder's Python. */
 async function moveScripts(from: string, to: string): Promise<void> {
   if ((await stat(from).catch(() => undefined)) === undefined) return
   await mkdir(to, { recursive: true })

@@ -11,14 +11,14 @@ import { isRedirected } from '../../../fs/ownership.ts'
 import { fileText } from '../../../fs/read-file.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
-/** apt takes a name with a hyphen at its start for an option, and a path for a package that may have such a name. */
+/** Prevents option injection into apt, by a leading hyphen or by the path of a package with such a name. */
 const DEBIAN = '[A-Za-z0-9][\\w.+=~:-]*'
 const DebianName = Type.String({ maxLength: 256, pattern: `^${DEBIAN}$` })
-/** For an address in place of a name npm and pip run what they find there, without a question. */
+/** Registry names only: given a URL, npm and pip would execute its code without approval. */
 const NPM = '(@[\\w.~-]+/)?\\w[\\w.~-]*(@[\\w.~^+-]+)?'
 const PYPI = '[A-Za-z0-9][\\w.-]*==[\\w.+!-]+'
 
-/** Files out of a package, without installing it. */
+/** Files to extract from a package without installing it. */
 const PackageFileSchema = Type.Object(
   {
     from: Type.String({
@@ -72,7 +72,7 @@ const RecipeSchema = Type.Object(
     debian: Type.Array(DebianName, {
       maxItems: 1024,
       default: [],
-      description: 'Debian packages; what they need comes along'
+      description: 'Debian packages; dependencies are included'
     }),
     python: Type.Optional(Type.String({ maxLength: 1024, description: 'a requirements file beside this one' })),
     npm: Type.Array(Type.String({ maxLength: 256, pattern: `^${NPM}$` }), {
@@ -98,11 +98,11 @@ const RecipeSchema = Type.Object(
   { additionalProperties: false }
 )
 
-/** What an image is made of. */
+/** The specification of an image build. */
 export interface Recipe extends Static<typeof RecipeSchema> {
-  /** the folder that its paths begin in; absolute, as programs that make images run elsewhere */
+  /** base directory of its paths; absolute, because build tools run elsewhere */
   readonly dir: string
-  /** content of the files it names, by path */
+  /** contents of referenced files, by path */
   readonly texts: Readonly<Record<string, string>>
 }
 
@@ -110,13 +110,13 @@ const RECIPE = 'image.json'
 const REQUIREMENTS = 'requirements.txt'
 
 /**
- * The recipe in a folder: its image.json, or a requirements.txt alone. Undefined when it has neither.
+ * Reads image.json, or else requirements.txt, from a directory. Undefined if it has neither.
  * @throws NS_E_IMAGE
  */
 export async function readRecipe(named: string): Promise<Recipe | undefined> {
   const path = resolve(named)
-  // Trust goes by the real folder, so nothing else is read or run: ".." would begin at a stranger's link to a trusted
-  // one. A way by another user stays, and makes none trusted.
+  // Approval applies to the real path, so read from there: ".." could otherwise resolve from an untrusted symlink to
+  // an approved directory. A path that another user can redirect stays unresolved and confers no trust.
   const place = await realpath(path).catch(() => undefined)
   if (place === undefined) return undefined
   const dir = isRedirected(path, place) ? path : place
@@ -128,7 +128,7 @@ export async function readRecipe(named: string): Promise<Recipe | undefined> {
     : undefined
 }
 
-/** Fills in what a recipe leaves out, and reads the files it names. */
+/** Applies defaults, validates the recipe and reads the files it references. */
 export async function completeRecipe(dir: string, given: unknown): Promise<Recipe> {
   const recipe: unknown = Value.Default(RecipeSchema, given)
   if (!Value.Check(RecipeSchema, recipe)) {
@@ -136,7 +136,7 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
     throw new NightshiftError(
       'NS_E_IMAGE',
       `${join(dir, RECIPE)}${first?.path ?? ''}: ${first?.message ?? 'is wrong'}`,
-      { remedy: 'correct it; docs/apps.md lists what an image can be made of' }
+      { remedy: 'correct it; docs/apps.md describes the format' }
     )
   }
   const names = [recipe.python, recipe.script?.run, recipe.script?.python].filter(name => name !== undefined)
@@ -149,14 +149,14 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
   return { ...recipe, dir: resolve(dir), texts }
 }
 
-/** The requirements, constraints or folders of packages that a line has pip read. */
+/** Matches pip's -r, -c and -f references in a requirements file. */
 const NAMED_FOR_PIP = /^[ \t]*(?:-[rcf]|--(?:requirem|con|find)[\w-]*)[ \t=]*["']?([^\s"']+)/gm
-/** What pip finds in such a folder. */
+/** Files that pip considers in a --find-links directory. */
 const PACKAGE = /\.(whl|zip|tar(\.\w+)?|t[bgxl]z|html?)$/i
-/** What Python imports. */
+/** Importable Python modules. */
 const MODULE = /\.(pyc?|so)$/i
 
-/** Tells the files, by their real paths, that say what runs when the image of a recipe is made. */
+/** Returns a predicate on real paths: whether a file controls the code executed by this recipe's build. */
 export async function runForRecipe({ dir, python, script }: Recipe): Promise<(file: string) => boolean> {
   const lists = [python, script?.python].flatMap(name => (name === undefined ? [] : join(dir, name)))
   const places = new Set<string>()
@@ -181,7 +181,7 @@ export async function runForRecipe({ dir, python, script }: Recipe): Promise<(fi
 
 const MOST_TEXT_BYTES = 16 * 1024 ** 2
 
-/** A recipe is read before its folder is trusted. Pipes have no end, nor have some files of /proc that seem empty. */
+/** Bounded read, as recipes are read before approval. FIFOs and some zero-size /proc files never end. */
 async function plainText(file: string): Promise<string> {
   const info = await stat(file)
   if (!info.isFile() || info.size > MOST_TEXT_BYTES)
@@ -201,15 +201,15 @@ function parse(text: string, file: string): unknown {
   }
 }
 
-/** Images with such names are made on the machine of their user, from the recipe in the folder that names them. */
+/** Prefix of images that are built locally from the recipe in the app's directory. */
 export const OWN = 'localhost/'
 
-/** The image of an app's own, named after it. */
+/** The name of an app's locally built image. */
 export function ownImage(app: string): string {
   return `${OWN}${app.toLowerCase().replace(/[^a-z0-9]+/g, '-')}:1`
 }
 
-/** Names a result by all that it is made of. */
+/** Cache key over all inputs. */
 export function keyOf(...parts: readonly unknown[]): string {
   return createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 32)
 }

@@ -5,16 +5,16 @@ import { runOrThrow } from './programs.ts'
 /** Part of a layer's cache key: increment it when `finishRoot` produces a different tree. */
 export const ROOT_LAYOUT_VERSION = 2
 
-/** Folders that no app needs, or that only their package's scripts could complete. */
+/** Directories that apps do not need, or that are incomplete without maintainer scripts. */
 const UNNEEDED = [
   ...['doc', 'man', 'locale', 'info', 'lintian', 'icons', 'fonts/X11', 'bug'].map(name => `usr/share/${name}`),
   'var'
 ]
 const UNNEEDED_LIBRARIES = ['dri', 'gconv']
-/** Libraries that a package's script would link into their place. */
+/** Libraries that update-alternatives would link into place. */
 const ALTERNATIVES = ['blas', 'lapack']
 
-/** Folders of shared libraries below a root, one for each architecture. */
+/** The multiarch library directories under `root`. */
 export async function libraryFolders(root: string): Promise<readonly string[]> {
   const found: string[] = []
   for (const parent of ['lib', 'usr/lib'])
@@ -23,7 +23,7 @@ export async function libraryFolders(root: string): Promise<readonly string[]> {
   return found
 }
 
-/** Removes what no app needs, and does the few things that scripts of packages would have done. */
+/** Prunes the root filesystem and performs the essential work of maintainer scripts. */
 export async function finishRoot(root: string, signal: AbortSignal): Promise<void> {
   for (const path of UNNEEDED) await rm(join(root, path), { recursive: true, force: true })
   for (const dir of await libraryFolders(root)) {
@@ -35,7 +35,7 @@ export async function finishRoot(root: string, signal: AbortSignal): Promise<voi
   }
   await linkMergedUsr(root)
   for (const name of ['tmp', 'proc', 'dev', 'etc', 'bin']) await mkdir(join(root, name), { recursive: true })
-  // apps run as another user than root
+  // Apps do not run as root.
   await chmod(join(root, 'tmp'), 0o1777)
   await writeFile(join(root, 'etc/passwd'), 'root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/tmp:/bin/sh\n')
   await linkCommands(root, signal)
