@@ -4,9 +4,9 @@ import pLimit from 'p-limit'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 
-/** Space that stays free on the disk of a node, bytes: it stands still when its database cannot write. */
+/** Disk space kept free, because a node stalls when its database cannot write. */
 export const RESERVE_BYTES = LIMITS.diskReserveBytes
-/** Bytes that may be written between two looks at the disk. */
+/** Bytes that may be written between free-space checks. */
 export const CHECKED_BYTES = 8 * 1024 * 1024
 
 export async function freeBytes(dir: string): Promise<number> {
@@ -14,29 +14,25 @@ export async function freeBytes(dir: string): Promise<number> {
   return bavail * bsize
 }
 
-/** A database writes nothing with less than this: it puts a few megabytes into a new file now and then. */
+/** Database writes pause below this much free space: a flush can create a file of several megabytes. */
 const LAST_BYTES = 16 * 1024 * 1024
 const LAST_FILES = 32
 
-/** What a database may still write; negative while it has to wait. Only other programs leave so little. */
+/** Bytes a database may still write. Negative if it must wait, which only other programs can cause. */
 export async function databaseBytesLeft(dir: string): Promise<number> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   return files > 0 && ffree < LAST_FILES ? -1 : bavail * bsize - LAST_BYTES
 }
 
-/** @throws NS_E_DISK while a database in this folder would wait */
+/** @throws NS_E_DISK if a database in this directory has no space to write */
 export async function requireDatabaseSpace(dir: string): Promise<void> {
   if ((await databaseBytesLeft(dir)) < 0) throw noSpace(dir)
 }
 
-/** Many file systems have room for a fixed number of files, however small. So many stay free, or a twentieth. */
+/** Inodes kept free, capped at 5% of the file system's total. */
 const RESERVE_FILES = 50_000
 
-/**
- * Whether a disk has no space to spare.
- * @param coming what is about to be written there, bytes
- * @param comingFiles and in how many files and folders
- */
+/** Whether a write of `coming` bytes and `comingFiles` inodes would cut into the reserve. */
 export async function isDiskLow(dir: string, coming = 0, comingFiles = 0): Promise<boolean> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   return (
@@ -44,25 +40,25 @@ export async function isDiskLow(dir: string, coming = 0, comingFiles = 0): Promi
   )
 }
 
-/** Smaller content takes no file of its own. Bytes. */
+/** Smaller content is not stored in a file of its own. */
 const LEAST_FILE_BYTES = 16 * 1024
 
-/** The free space of a disk, as far as it has files left for it: the reserve keeps some of those too. */
+/** Free space, capped by the free inodes so that the reserve covers those too. */
 async function usableBytes(dir: string): Promise<number> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
-  // a disk with few files keeps no more than a twentieth
+  // Reserve at most 5% of the inodes.
   const bytesOfFile = Math.max(LEAST_FILE_BYTES, RESERVE_BYTES / (files / 20))
   return Math.min(bavail * bsize, files > 0 ? ffree * bytesOfFile : Infinity)
 }
 
-/** A database has what it stores several times for a while: in its log, its files and their mirror. */
+/** A record temporarily has several copies: in the log, the tables and the mirror. */
 const COPIES = 4
-/** A disk that was full is looked at this often, milliseconds. */
+/** Polling interval while the disk is full. */
 const LOOK_MS = 2000
-/** People free a disk with short requests. Bytes. */
+/** Records up to this size may use half the reserve, so that requests to free space still succeed. */
 const SHORT_RECORD_BYTES = 4096
 
-/** Keeps content, which may have no end, and long records from taking the last space of a disk. */
+/** Keeps unbounded content and large records from filling the disk. */
 export class DiskReserve {
   readonly #dir: string
   readonly #bytes: number
@@ -79,38 +75,38 @@ export class DiskReserve {
   }
 
   /**
-   * To be called before content is written.
-   * @param share of the reserve that stays free
-   * @throws NS_E_DISK when the disk is as good as full
+   * Call before writing content.
+   * @param share fraction of the reserve that must stay free
+   * @throws NS_E_DISK if the disk is nearly full
    */
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
     if (this.#unchecked < CHECKED_BYTES) return
     const left = (await usableBytes(this.#dir)) - bytes
-    // only now, and only with room for all: else others would pass a full disk during each look, or after it
+    // Reset only once the whole reserve is known to be free, or other writers would skip the check on a full disk.
     if (left >= this.#bytes) this.#unchecked = 0
     if (left < share * this.#bytes) throw noSpace(this.#dir)
   }
 
-  /** What content may still take. */
+  /** Bytes available above the reserve. */
   async spareBytes(): Promise<number> {
     return (await usableBytes(this.#dir)) - this.#bytes
   }
 
-  /** Whether content is refused for now. */
+  /** Whether content is currently rejected. */
   async isUsed(): Promise<boolean> {
     return (await this.spareBytes()) < 0
   }
 
-  /** To be called after a refusal. Resolves when content may be taken again, or the signal aborts. */
+  /** Call after a rejection. Resolves when space is available or the signal aborts. */
   async room(signal?: AbortSignal): Promise<void> {
     do await delay(LOOK_MS, undefined, { ref: false, ...(signal && { signal }) }).catch(() => undefined)
     while (signal?.aborted !== true && (await this.isUsed().catch(() => false)))
   }
 
   /**
-   * Writes records of so many bytes to a database. Long ones wait for each other: each finds what the last one left.
-   * @throws NS_E_DISK as above
+   * Admits a database write. Large writes are serialized so that each sees the space left by the last.
+   * @throws NS_E_DISK if the disk is nearly full
    */
   async record<T>(bytes: number, write: () => Promise<T>): Promise<T> {
     if (bytes <= SHORT_RECORD_BYTES) {

@@ -3,7 +3,7 @@ import { type FileHandle, open } from 'node:fs/promises'
 
 const HASH_BYTES = 1024 ** 2
 
-/** The hex SHA-256 of a file. Reads into the same memory again and again: new memory costs as much as the hash. */
+/** The hex SHA-256 of a file. Reuses two buffers, because allocating costs as much as hashing. */
 export async function fileSha256(
   path: string,
   signal?: AbortSignal,
@@ -27,7 +27,7 @@ export async function fileSha256(
   }
 }
 
-/** The hex SHA-256 of everything that flows in. */
+/** The hex SHA-256 of a stream. */
 export async function sha256Of(source: AsyncIterable<Uint8Array>): Promise<string> {
   const hash = createHash('sha256')
   for await (const part of source) hash.update(part)

@@ -9,14 +9,14 @@ import { RootedDir } from './rooted-dir.ts'
 import { checkInputPath } from './read-file.ts'
 
 export interface FolderFile {
-  /** below the folder, in NFC */
+  /** relative to the directory, in NFC */
   readonly path: string
   readonly hostPath: string
   readonly size: number
 }
 
 const MOST_DEPTH = 64
-/** Ways that may lead to one folder: a few links can make more than anybody could wait for. */
+/** A few symlinks can create exponentially many paths to one directory. */
 const MOST_WAYS = 1000
 
 interface Listing {
@@ -24,15 +24,15 @@ interface Listing {
   readonly ignored: ReadonlySet<string>
   readonly most: number
   readonly files: FolderFile[]
-  /** how often the walk came to each folder */
+  /** visit count by device and inode */
   readonly visits: Map<string, number>
 }
 
 /**
- * The files below a folder in order of their paths, also those behind links that stay inside.
- * @param ignored names of files and folders that are left out
- * @param most where there are more files, the list ends with one more than this
- * @throws with words for people when something there is no file that can be read, or a link leaves the folder
+ * Lists files recursively, sorted by path, following symlinks that stay inside the directory.
+ * @param ignored file and directory names to skip
+ * @param most the listing stops at one file more than this
+ * @throws a user-facing error for an unreadable or special file, or an escaping symlink
  */
 export async function folderFiles(
   folder: string,
@@ -52,7 +52,7 @@ export async function folderFiles(
 async function list(folder: string, depth: number, listing: Listing): Promise<void> {
   const { root, ignored, most, files, visits } = listing
   if (depth > MOST_DEPTH)
-    throw new Error(`${folder} is nested deeper than ${MOST_DEPTH} folders; is there a link that leads back?`)
+    throw new Error(`${folder} is nested deeper than ${MOST_DEPTH} levels; is there a symlink loop?`)
   for (const name of await readdir(join(root, folder))) {
     if (ignored.has(name)) continue
     if (files.length > most) return
@@ -62,7 +62,7 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
     const info = await stat(hostPath)
     if (info.isDirectory()) {
       const ways = (visits.get(`${info.dev}/${info.ino}`) ?? 0) + 1
-      if (ways > MOST_WAYS) throw new Error(`too many links lead to the folder ${path}`)
+      if (ways > MOST_WAYS) throw new Error(`too many symlinks lead to the directory ${path}`)
       visits.set(`${info.dev}/${info.ino}`, ways)
       await list(path, depth + 1, listing)
     } else if (info.isFile()) {
@@ -72,25 +72,22 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
   }
 }
 
-/**
- * A link out of a stranger's folder would send files of this user to others.
- * @param path below the folder
- */
+/** Rejects a symlink that escapes an untrusted directory, which would leak the user's files. `path` is relative. */
 export async function checkLink(folder: string, path: string): Promise<void> {
   const full = join(folder, path)
   if ((await lstat(full).catch(() => undefined))?.isSymbolicLink() !== true) return
   const target = await realpath(full).catch(() => undefined)
-  if (target === undefined) throw new Error(`${path} is a link to nothing`)
+  if (target === undefined) throw new Error(`${path} is a dangling symlink`)
   const root = new RootedDir(folder)
-  if (!root.contains(dirname(target))) throw new Error(`${path} is a link that leaves its folder`)
-  // it is not the stranger's: the settings there may have the password with which the folder was fetched
+  if (!root.contains(dirname(target))) throw new Error(`${path} is a symlink that leaves its directory`)
+  // .git is local state: its config may hold the credentials used to clone.
   if (root.display(target).split(sep).includes('.git') && !path.split('/').includes('.git'))
-    throw new Error(`${path} is a link into .git`)
+    throw new Error(`${path} is a symlink into .git`)
 }
 
 /**
- * Whether a path that a user names has a link out of its own folder, which may have come with that of a stranger. Those
- * at the top of the system or of the home have not.
+ * Whether a user-supplied path has a symlink that escapes its parent, as one from an untrusted archive might. Symlinks
+ * directly in / or the home directory are trusted.
  */
 export async function leavesByLink(named: string): Promise<boolean> {
   const home = await withRealStart(homedir())
@@ -98,36 +95,36 @@ export async function leavesByLink(named: string): Promise<boolean> {
     const parent = dirname(path)
     if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
-    // one to that folder itself too: it has all that lies beside an unpacked archive, whatever its name is
+    // A symlink to the parent itself counts too: it exposes everything next to an unpacked archive.
     if (target !== undefined && !containsPath(await realpath(parent), dirname(target))) return true
   }
   return false
 }
 
-/** Whether a path that a user names comes to something hidden by a link. It is really at `place`. */
+/** Whether a symlink redirects `named` to a hidden entry. `place` is its real path. */
 export async function hidesByLink(named: string, place: string): Promise<boolean> {
   return isHidden(relative(await withRealStart(named), place))
 }
 
-/** Where a link, which may have come with the folder of a stranger, leads away or to something hidden. */
+/** The real path, if a possibly untrusted symlink escapes its parent or leads to a hidden entry. */
 export async function placeBehindLink(named: string): Promise<string | undefined> {
   const place = await realpath(named)
-  // with ".." behind a link, another place is read than the name says
+  // ".." after a symlink resolves differently from the normalized path.
   const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
   return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
 }
 
-/** As `containsPath`, where a stranger has spelled the place. */
+/** `containsPath` for an untrusted path, treating equivalent spellings as equal. */
 export function mayContain(folder: string, place: string): boolean {
   return containsPath(anySpelling(folder), anySpelling(place))
 }
 
-/** The path itself, or the nearest folder above it that exists. */
+/** The path itself, or its nearest existing ancestor. */
 export function existingPart(path: string): string {
   return existsSync(path) ? path : existingPart(dirname(path))
 }
 
-/** The same path without the links of the system: to the home, or at the top, as /tmp and /var are on a Mac. */
+/** Resolves only system symlinks: the home directory and top-level ones, such as /tmp and /var on macOS. */
 async function withRealStart(named: string): Promise<string> {
   const path = resolve(named)
   const home = resolve(homedir())
@@ -135,9 +132,9 @@ async function withRealStart(named: string): Promise<string> {
   return join(await realpath(start).catch(() => start), path.slice(start.length))
 }
 
-/** The refusal of a name whose link leads to a place that is not to be written to. */
+/** The error for an output path that a symlink redirects to a disallowed location. */
 export function ledByLink(named: string, place: string): NightshiftError {
   return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
-    remedy: 'name that place itself, if you mean it'
+    remedy: 'specify the target path directly if this is intended'
   })
 }

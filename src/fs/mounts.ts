@@ -1,16 +1,16 @@
 import { readFile } from 'node:fs/promises'
 
 export interface MountPoint {
-  /** the folder of the file system that is mounted */
+  /** the mounted directory within its file system */
   readonly root: string
   /** the mount point */
   readonly at: string
   readonly type: string
-  /** those of the file system */
+  /** superblock options */
   readonly options: readonly string[]
 }
 
-/** What is mounted where; nothing elsewhere than on Linux. */
+/** The mount table; empty except on Linux. */
 export async function readMounts(file = '/proc/self/mountinfo'): Promise<readonly MountPoint[]> {
   const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n').filter(line => line !== '')
   // each line has: id, parent, device, root, mount point, …, "-", type, source, options

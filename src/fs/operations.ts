@@ -53,7 +53,7 @@ export function removal(path: string, info: fs.Stats, backup?: string): Operatio
   return { op: 'remove', path, expected: stampOf(info), inode: info.ino, backup }
 }
 
-/** What removes the backup that an applied removal has made. */
+/** The operations that delete the backup made by an applied removal. */
 export function backupRemovals(operation: Operation): readonly Operation[] {
   if (operation.op !== 'remove' || operation.backup === undefined) return []
   const { backup, inode } = operation
@@ -77,7 +77,7 @@ function install({ path, from, expected, backup, isUntrusted }: Operation & { op
   fs.renameSync(osPath(from), osPath(path))
 }
 
-/** By a hard link where possible, so that running commands never miss the file. */
+/** Backs up a file, by hard link where possible so that running commands never find it missing. */
 function keep(path: string, current: fs.Stats, backup: string): void {
   const taken = tryLstat(backup)
   if (taken?.ino === current.ino) return

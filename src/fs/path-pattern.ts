@@ -1,30 +1,28 @@
 import { NightshiftError } from '../model/errors.ts'
 
-/** Patterns that the braces of one may stand for. */
+/** Maximum brace expansions of one pattern. */
 const MOST_ALTERNATIVES = 100
-/** Longest pattern, characters: no path is longer. */
+/** Maximum pattern length; no path is longer. */
 const MOST_CHARS = 1024
-/** Characters of all that the patterns of a test stand for: each takes two hundred bytes of memory. */
+/** Maximum total length of the expanded patterns. Each character costs about 200 bytes of memory. */
 const MOST_ALL_CHARS = MOST_ALTERNATIVES * MOST_CHARS
-/** Signs that are compared for a path, of many on average, and of one at most: nothing else runs meanwhile. */
+/** Comparison budget per path, average and peak. Matching blocks the event loop. */
 const USUAL_STEPS = 50_000
 const MOST_STEPS = 1_000_000
 
-/** One character of a name, or any number of them. */
+/** Matches one character, or any number (`*`). */
 type Sign = 'any' | ((character: string) => boolean)
-/** A part of a path, or any number of them. */
+/** Matches one path segment, or any number (`**`). */
 type Part = 'any' | { readonly signs: readonly Sign[]; readonly mayBeHidden: boolean }
 
 /**
- * Makes a test for paths from patterns such as `logs/{a,b}/2026-*.gz`, with `*`, `**`, `?`, `[a-z]` and braces. A path
- * has to fit one of them.
+ * Compiles globs such as `logs/{a,b}/2026-*.gz` into a predicate that is true if any matches. Supports `*`, `**`, `?`,
+ * `[a-z]` and braces.
  *
- * Libraries turn patterns into regular expressions, and for some of those one name takes years. Here the time grows
- * with the length of the patterns times that of the path, and is bounded: both may come from strangers.
- *
- * @param hidden whether `*` also stands for names that begin with a dot
- * @throws NS_E_USAGE when a pattern is too long, or its braces stand for more than 100; the test throws it when
- *   patterns take too long
+ * Glob libraries compile to regular expressions, which allows ReDoS. Patterns and paths may both be untrusted, so
+ * matching here is O(pattern × path) and has a step budget.
+ * @param hidden whether `*` matches dotfiles
+ * @throws NS_E_USAGE if a pattern is too long or has over 100 expansions; the predicate throws it when over budget
  */
 export function pathPattern(
   patterns: string | readonly string[],
@@ -59,9 +57,9 @@ export function pathPattern(
 }
 
 /**
- * Whether `values` are as `wanted` says. Only the last "any" ever has to take more than it did: whatever an earlier one
- * took, the rest would have to fit in fewer values.
- * @param mayTake what "any" stands for
+ * Wildcard matching that backtracks only to the last wildcard: extending an earlier one would only leave fewer values
+ * for the rest.
+ * @param mayTake whether a wildcard may consume a value
  * @param step called for each comparison
  */
 function fits<W, V>(
@@ -103,7 +101,7 @@ function partOf(part: string, hidden: boolean, step: () => void): Part {
   return { signs, mayBeHidden: hidden || /^\\?\./.test(part) }
 }
 
-/** The characters of `a-z_`, or with `!` before them all others. Each range counts, as there may be hundreds. */
+/** Compiles a character class such as `a-z_` or `!a-z`. Each range costs a step, as there may be hundreds. */
 function setOf(text: string, step: () => void): Sign {
   const isOther = /^[!^]/.test(text)
   const ranges = [...text.slice(isOther ? 1 : 0).matchAll(/(.)-(.)|./gsu)].map(
@@ -116,7 +114,7 @@ function setOf(text: string, step: () => void): Sign {
   return character => ranges.some(range => isIn(character, range)) !== isOther
 }
 
-/** The patterns that `a{b,c}` stands for: `ab` and `ac`. */
+/** Expands `a{b,c}` to `ab` and `ac`. */
 function withoutBraces(pattern: string): readonly string[] {
   if (pattern.length > MOST_CHARS)
     throw new NightshiftError('NS_E_USAGE', `a pattern of names has ${pattern.length} characters`, {
@@ -125,7 +123,7 @@ function withoutBraces(pattern: string): readonly string[] {
   const done: string[] = []
   const open = [pattern]
   for (let one = open.pop(); one !== undefined; one = open.pop()) {
-    // the innermost first, so that there are none within them
+    // Expand the innermost braces first.
     const braces = /(?<!\\)\{([^{},]*,[^{}]*)\}/.exec(one)
     if (braces === null) done.push(one)
     else {

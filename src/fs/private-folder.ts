@@ -16,13 +16,11 @@ import {
 } from './ownership.ts'
 
 /**
- * Makes a folder that only this user can enter. One that was there before is closed to others, together with all that
- * is in it.
- * @throws NS_E_CONFIG when it or something in it belongs to another user, who could change what is in it;
- * NS_E_PATH_UNSAFE where others could put another in its place
+ * Creates a directory with mode 0700, or restricts an existing one.
+ * @throws NS_E_CONFIG if another user owns it or one of its entries; NS_E_PATH_UNSAFE if others could replace it
  */
 export async function privateFolder(path: string): Promise<void> {
-  // first, as their link could have any folder of this user closed
+  // Check first: another user's symlink could redirect the chmod to any of our directories.
   checkStatePath(dirname(resolve(path)))
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
@@ -36,28 +34,28 @@ async function closeToOthers(path: string): Promise<void> {
   if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the folder ${path} cannot be closed to other users`, {
-      remedy: 'choose a folder on a disk that knows the permissions of files',
+      remedy: 'choose a directory on a file system that supports permissions',
       cause
     })
   })
-  // not earlier, or they could add it meanwhile
+  // Scan after the chmod, so that nobody can add an entry in between.
   const theirs = (mode & 0o022) === 0 ? undefined : await entryOfOthers(path)
   if (theirs === undefined) return
-  // or the next call would take it
+  // Restore the mode, or the next call would accept the directory.
   await chmod(path, mode)
   throw new NightshiftError('NS_E_CONFIG', `${theirs} belongs to another user`, {
-    remedy: 'choose a folder that is new, or one in which only you have written'
+    remedy: 'choose a new directory, or one that only you have written to'
   })
 }
 
 /**
- * For the real path of a program that starts by itself from now on.
- * @throws NS_E_PATH_UNSAFE below a folder like /tmp: once that is emptied, any user can put theirs under this name
+ * Checks the real path of a program that is being registered to start automatically.
+ * @throws NS_E_PATH_UNSAFE below a directory like /tmp, where any user can take the name after a cleanup
  */
 export async function checkLasting(program: string): Promise<void> {
   for (let at = dirname(program); at !== dirname(at); at = dirname(at)) {
     const info = await stat(at)
-    // the store of Nix is shared with a group
+    // The Nix store is sticky but only group-writable.
     if (!isSharedDirectory(at) || (info.mode & 0o002) === 0 || isTeamPath(at)) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `once ${at} is emptied, any user could make ${program} again`, {
       remedy: `install it in another folder, or trust all users with ${TEAM_FOLDERS}=${at}`
@@ -65,7 +63,7 @@ export async function checkLasting(program: string): Promise<void> {
   }
 }
 
-/** Settings of another user would be followed, and a database in their folder be theirs to read. */
+/** Finds an entry owned by another user, who could inject settings or read a database through it. */
 async function entryOfOthers(folder: string): Promise<string | undefined> {
   for (const name of await readdir(folder)) {
     const uid = (await lstat(join(folder, name)).catch(() => undefined))?.uid ?? 0
@@ -74,7 +72,7 @@ async function entryOfOthers(folder: string): Promise<string | undefined> {
   return undefined
 }
 
-/** @throws NS_E_CONFIG when the folder of a node is missing or belongs to another user, and as `checkOwner` */
+/** @throws NS_E_CONFIG if the data directory is missing or owned by another user, and as `checkOwner` */
 export async function checkOwnFolder(path: string): Promise<void> {
   const { uid } = await stat(path).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `there is no folder ${path} that you may read`, {
@@ -90,8 +88,9 @@ export async function checkOwnFolder(path: string): Promise<void> {
 }
 
 /**
- * Commands run programs of the cache, and believe the addresses in the other folders. All can be moved to /tmp.
- * @throws NS_E_PATH_UNSAFE where another user was first there, or could still be
+ * Claims the cache and state directories, which may be configured to be in /tmp. Commands execute cached programs and
+ * trust stored addresses.
+ * @throws NS_E_PATH_UNSAFE if another user has squatted one, or still could
  */
 export async function claimOwnFolders(): Promise<void> {
   for (const folder of [...privateFolders(), cacheFolder()]) {
@@ -104,14 +103,13 @@ export async function claimOwnFolders(): Promise<void> {
 }
 
 /**
- * Has this process, and the programs that it starts, keep temporary files in the cache where `TMPDIR` is not like /tmp.
- * In a world-writable folder, or in one of their own, others can swap a new folder for theirs: files would be written where
- * their links lead, and Node's `rm` would empty the folders there.
+ * Points an unsafe `TMPDIR` at the cache, for this process and its children. If it is world-writable without the
+ * sticky bit, or has another owner, others can swap a new directory for a symlink and redirect our writes and deletes.
  */
 export async function claimTemporaryFolder(): Promise<void> {
   if (isSafeTemporaryDirectory(resolve(tmpdir()))) return
   const own = join(cacheFolder(), 'tmp')
-  // a command that needs it says why it cannot be made
+  // A command that needs the directory reports why it cannot be created.
   await mkdir(own, { recursive: true, mode: 0o700 }).catch(() => undefined)
   process.env['TMPDIR'] = own
 }

@@ -4,7 +4,7 @@ import { decodeText } from '../util/decode-text.ts'
 import { linesIn } from './text-lines.ts'
 import { fileBytes } from './read-file.ts'
 
-/** The text of a file that the user named. It may go to others: no link of theirs leads to one of this user. */
+/** Reads a user-supplied text file. It may be sent to peers, so the path is checked for other users' symlinks. */
 export async function givenText(file: string): Promise<string> {
   const bytes = await buffer(fileBytes(file)).catch((error: unknown) => {
     throw error instanceof NightshiftError ? error : unreadable(file, error)
@@ -13,8 +13,8 @@ export async function givenText(file: string): Promise<string> {
 }
 
 /**
- * The lines of a file from elsewhere without their ends, and what follows the last end unless it is empty.
- * @throws `fault` for a line of more characters than `most`, and for bytes that are not UTF-8
+ * Yields the lines of an untrusted file without terminators, including an unterminated last line.
+ * @throws `fault` for invalid UTF-8 or a line longer than `most` characters
  */
 export async function* givenLines(
   file: string,

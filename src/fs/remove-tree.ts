@@ -9,8 +9,8 @@ const run = promisify(execFile)
 const REMOVE_MS = 300_000
 
 /**
- * Removes a file or link, if it is there. Where that is forbidden, as for the link of another user in /tmp, Node's `rm`
- * takes it for a folder and empties the one that it leads to, also without `recursive`.
+ * Unlinks a file or symlink if it exists. Avoids Node's `rm`: when unlinking is denied, as for another user's symlink
+ * in /tmp, it assumes a directory and empties the target, even without `recursive`.
  */
 export async function removeFile(path: string): Promise<void> {
   await unlink(path).catch((error: NodeJS.ErrnoException) => {
@@ -18,30 +18,30 @@ export async function removeFile(path: string): Promise<void> {
   })
 }
 
-/** With more files than this a process that removes them costs less than what they keep this one busy. */
+/** Above this many entries, spawning `rm` is cheaper than removing them in process. */
 const FEW = 512
 
 /**
- * Removes a folder whose names and number of files strangers choose.
- * @param mayChange false only where nothing can swap a folder in it for a link meanwhile
+ * Removes a directory with untrusted contents.
+ * @param mayChange false only if nothing can concurrently swap a subdirectory for a symlink
  */
 export async function removeFolder(path: string, { mayChange = false } = {}): Promise<void> {
-  // Node's `rm` looks at all files at once: with a hundred thousand of them it does nothing else for seconds
+  // Node's `rm` stats all entries at once; 100,000 of them block the event loop for seconds.
   const isGone = await rmdir(path).then(
     () => true,
-    // a link gives another error, and is not followed
+    // A symlink fails with another code and is not followed.
     async ({ code }: NodeJS.ErrnoException) =>
       code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeFew(path, mayChange).catch(() => false)))
   )
   if (!isGone) await removeTree(path)
 }
 
-/** @returns false where it has too many, or a folder that may become a link, and leaves them */
+/** @returns false, removing nothing, if there are too many entries or a subdirectory could become a symlink */
 async function removeFew(root: string, mayChange: boolean): Promise<boolean> {
   const [folders, files]: [string[], string[]] = [[root], []]
   for (const folder of folders) {
     for await (const entry of await opendir(folder)) {
-      // what is below a name that is not text cannot be counted
+      // A name that is not valid UTF-8 cannot be traversed here.
       if (folders.length + files.length > FEW || entry.name.includes('\uFFFD')) return false
       if (mayChange && entry.isDirectory()) return false
       const kind = entry.isDirectory() ? folders : files
@@ -53,26 +53,26 @@ async function removeFew(root: string, mayChange: boolean): Promise<boolean> {
   return true
 }
 
-/** Removes a folder that a hostile app may have filled, and may still change. */
+/** Removes a directory that a malicious app may have filled and may still be modifying. */
 export async function removeTree(path: string): Promise<void> {
-  // Node follows a folder that an app swaps for a link meanwhile, and fails on names that are not text. The command
-  // does neither. Windows has no such command, and no containers whose folders it sees.
+  // Unlike rm(1), Node's `rm` has a TOCTOU race with symlinks and fails on non-UTF-8 names. Windows has no rm(1), but
+  // no host-visible container directories either.
   if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
   else if (existsSync(dirname(path))) {
-    // any other part would name the folder that the command starts in
+    // Relative PATH entries would resolve against the untrusted working directory.
     const searched = [...(process.env['PATH'] ?? '').split(':').filter(isAbsolute), '/usr/bin', '/bin']
-    // in the command's own process the name of a held folder means nothing
+    // Use `cwd`, because a /proc/self/fd path is meaningless in the child.
     const options = { cwd: dirname(path), timeout: REMOVE_MS, env: { PATH: searched.join(':') } }
     const name = basename(path)
-    // the command of a Mac does not know this option
+    // macOS rm lacks this option.
     const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
     const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', name], options)
     await remove().catch(async (error: Error & Pick<ExecFileException, 'signal'>) => {
-      // its time is over, and what follows is slower
+      // Timed out, and the fallbacks are slower.
       if (typeof error.signal === 'string') throw error
-      // an app may have closed its folders, and the command of BusyBox does not know that option either
+      // The app may have removed directory permissions, or this is BusyBox rm, which also lacks the option.
       if (process.platform === 'linux') return await removeHeld(path)
-      // this command can be led along a new link, so the rights that it gives are not made of those that the app chose
+      // chmod can be raced into following a symlink, so use a fixed mode, not one derived from the app's.
       await run('chmod', ['-R', '700', '--', name], options)
       await remove()
     })
@@ -80,12 +80,11 @@ export async function removeTree(path: string): Promise<void> {
 }
 
 /**
- * Opens closed folders on its way. `chmod -R` would follow the link that it is given, and those that an app makes
- * meanwhile. This names all by the folder that it holds, so no link leads it away. In this process it would take ten
- * times as long.
+ * Removes a tree, restoring directory permissions as it goes. Resolves paths relative to open descriptors because
+ * `chmod -R` can follow symlinks. Runs in a child process, which is ten times faster.
  */
 async function removeHeld(path: string): Promise<void> {
-  // Node does not start in the folder above, which may be one of an image
+  // Do not start Node in the parent directory, which may belong to an image.
   const name = (isAbsolute(path) ? path : `${process.cwd()}/${path}`).replace(
     /^\/proc\/self\//,
     `/proc/${process.pid}/`
@@ -98,10 +97,10 @@ async function removeHeld(path: string): Promise<void> {
 
 const REMOVE_HELD = `
 const fs = require('node:fs')
-// with the first flag, O_PATH, a folder can be held that has no rights left
-const FOLDER_ITSELF = 0o10000000 | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW
-// each takes two descriptors, so deeper ones are moved to the top
-const MOST_HELD = 16
+// The first flag is O_PATH, which opens a directory regardless of its permissions.
+const OPEN_FLAGS = 0o10000000 | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW
+// Each level takes two descriptors, so deeper directories are moved to the top.
+const MAX_OPEN_DEPTH = 16
 let top
 function remove(path, depth) {
   try {
@@ -110,12 +109,12 @@ function remove(path, depth) {
     if (error.code === 'ENOENT') return
     if (error.code !== 'EISDIR') throw error
   }
-  const held = fs.openSync(path, FOLDER_ITSELF)
+  const held = fs.openSync(path, OPEN_FLAGS)
   const [here, { dev, mode }] = ['/proc/self/fd/' + held + '/', fs.fstatSync(held)]
   top ??= { here, dev }
   if (dev !== top.dev) throw new Error('another disk is mounted in it')
   if ((mode & 0o700) !== 0o700) fs.chmodSync(here, 0o700)
-  if (depth === MOST_HELD) {
+  if (depth === MAX_OPEN_DEPTH) {
     fs.renameSync(path, top.here + require('node:crypto').randomUUID())
     top.hasMore = true
   } else {

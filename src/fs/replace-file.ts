@@ -10,10 +10,8 @@ import { SHELL_DESCRIPTOR } from './read-file.ts'
 const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
 
 /**
- * Replaces a file in one step: after a crash or a power loss it has its old content or the new one, whole. The new
- * content survives power loss when this resolves.
- *
- * @param mode permissions of the file; by default only its owner reads it
+ * Replaces a file atomically. The new content is durable when this resolves.
+ * @param mode permissions; owner-only by default
  */
 export async function replaceFile(
   path: string,
@@ -31,31 +29,28 @@ export async function replaceFile(
   await moveFile(beside, path)
 }
 
-/**
- * Opens a new file in the place of what has its name. That may be a link, which came with the folder of a stranger, and
- * what is written would go where it leads.
- */
+/** Unlinks the path and creates it exclusively, so that a planted symlink cannot redirect the write. */
 export async function openNew(path: string, mode?: number): Promise<FileHandle> {
   const given = mode ?? modeAfter(await lstat(path).catch(() => undefined))
   await removeFile(path)
   return await open(path, 'wx', given)
 }
 
-/** The mode for a file that takes the place of this: one that was closed to others stays so. */
+/** The mode for a replacement file: a private file stays private. */
 export function modeAfter(there: Stats | undefined): number {
   return there?.isFile() === true ? (there.mode & 0o066) | 0o600 : 0o666
 }
 
 /**
- * Writes a file that is not there yet, and makes its folders, but none of them where a link of another user leads.
- * @throws as `checkOwner`, and EEXIST
+ * Creates a file and its parent directories without following another user's symlink.
+ * @throws EEXIST, and as `checkOwner`
  */
 export async function addFile(path: string, data: string | Uint8Array): Promise<void> {
   await makeDirectory(dirname(path))
   await writeFile(path, data, { flag: 'wx' })
 }
 
-/** Writes data as it comes to a file, which has its name only once it is whole, or into a named pipe of this user. */
+/** Streams to a temporary file and renames it when complete, or into a FIFO that this user owns. */
 async function saveStream(path: string, data: AsyncIterable<Uint8Array>, mostMode: number): Promise<void> {
   const there = await lstat(path).catch(() => undefined)
   if (there?.isFIFO() === true && there.uid === process.getuid?.()) return await fillPipe(path, data)
@@ -78,11 +73,10 @@ async function fillPipe(path: string, data: AsyncIterable<Uint8Array>): Promise<
 }
 
 /**
- * As `saveStream`, for a file that a user named. It takes the place of a link, which may be another user's or a
- * stranger's.
- * @param read called once the file is open: an answer that is not read would keep the command from ending
- * @param mostMode the file gets no permissions but these
- * @throws NS_E_PATH_UNSAFE where another user has led the way to it elsewhere, or NS_E_OUTPUT_UNWRITABLE
+ * `saveStream` for a user-supplied path. A symlink there may be untrusted, so it is replaced, not followed.
+ * @param read called once the file is open, since an unread response would keep the process alive
+ * @param mostMode permission mask
+ * @throws NS_E_PATH_UNSAFE if another user has redirected the path, or NS_E_OUTPUT_UNWRITABLE
  */
 export async function saveNamed(
   path: string,
@@ -98,30 +92,30 @@ export async function saveNamed(
     else await saveStream(resolveOutput(path), data, mostMode)
   } catch (cause) {
     const { path: file, syscall } = cause as NodeJS.ErrnoException
-    // the source of the data may have failed
+    // Pass on errors from the data source.
     if (file === undefined && syscall !== 'write') throw cause
     throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `cannot write ${path}: ${errorMessage(cause)}`, {
-      remedy: 'name a file in a folder that is there, has room, and that you may write to',
+      remedy: 'choose a file in an existing, writable directory with free space',
       cause
     })
   }
 }
 
-/** Gives a file or folder another name, which survives power loss when this resolves. Its content must be flushed. */
+/** Renames a file or directory durably. Its content must already be flushed. */
 export async function moveFile(from: string, to: string): Promise<void> {
   await rename(from, to)
   await flushFolder(dirname(to))
 }
 
 /**
- * As `moveFile`, for a file that goes to another folder and whose name is unique. Linux moves one file at a time
- * between the folders of a disk, and an app with many threads can keep that line waiting for as long as it runs.
+ * `moveFile` across directories, for a uniquely named file. Uses a hard link because Linux serializes cross-directory
+ * renames per file system, and a multithreaded app can starve that lock indefinitely.
  */
 export async function moveByLink(from: string, to: string): Promise<void> {
   try {
     await link(from, to)
   } catch (error) {
-    // not all file systems know links
+    // Some file systems have no hard links.
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') return await moveFile(from, to)
     const beside = join(dirname(to), basename(from))
     await link(from, beside)
@@ -131,7 +125,7 @@ export async function moveByLink(from: string, to: string): Promise<void> {
   await removeFile(from)
 }
 
-/** Makes files that were created or renamed in a folder survive power loss. */
+/** Fsyncs a directory, making creations and renames in it durable. */
 export async function flushFolder(path: string): Promise<void> {
   const folder = await open(path, 'r')
   try {

@@ -5,11 +5,11 @@ import { existingPart } from './folder-files.ts'
 import { isSharedDirectory } from './ownership.ts'
 
 /**
- * For a folder that is used for long. Once it is removed from one like /tmp, any user can make theirs under its name.
- * @returns what tells why it must not be used now; undefined while all on its way has the owners that it had
+ * Guards a long-lived directory: once it is removed from a place like /tmp, any user can recreate it.
+ * @returns a check that gives an error message if any owner along the path has changed
  */
 export function lossOf(folder: string): () => string | undefined {
-  // all but the root, which cannot be removed: any other may be opened to others later
+  // Skip /, which cannot be removed. Any other ancestor may become writable later.
   const way = wayTo(folder).filter(at => at !== dirname(at))
   const owners = (): string => way.map(ownerOf).join()
   const first = owners()
@@ -17,11 +17,11 @@ export function lossOf(folder: string): () => string | undefined {
 }
 
 /**
- * The same for data that is used without a write to a database. It need not be there yet.
- * @returns what gives its name, and throws NS_E_PATH_UNSAFE once the links of another user may be in it
+ * `lossOf` for data that is accessed without a database write. The directory need not exist yet.
+ * @returns a getter for the path, which throws NS_E_PATH_UNSAFE once another user may control it
  */
 export function whileOwn(folder: string): () => string {
-  // only there can they come in, so elsewhere it costs nothing
+  // Only entries of shared directories can be squatted, so other paths cost nothing.
   const losses = wayTo(existingPart(resolve(folder)))
     .filter(at => isSharedDirectory(dirname(at)))
     .map(lossOf)

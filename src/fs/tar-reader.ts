@@ -1,7 +1,7 @@
 import { type Extract, extract } from 'tar-stream'
 import { LIMITS } from '../model/limits.ts'
 
-/** The part of the library that reads what stands before an entry. */
+/** The tar-stream internals that decode extended headers. */
 interface LongHeaders {
   readonly _header: { readonly type: string }
   readonly _gnuLongPath: string | null
@@ -10,23 +10,22 @@ interface LongHeaders {
   _decodeLongHeader: (bytes: Uint8Array) => void
 }
 
-/** Bytes of long names and attributes: so many at once, and so many more with each entry. */
+/** Byte budget for extended headers: the burst size, and the refill per entry. */
 const MOST_HEADER_BYTES = LIMITS.tarHeaderBytes
 const USUAL_HEADER_BYTES = 1024
-/** Linux has no longer paths, and the time to tidy one grows with the square of its length. */
+/** Linux allows no longer path, and normalizing one takes quadratic time. */
 export const MOST_NAME_CHARS = LIMITS.tarPathChars
 
 /**
- * Reads the entries of a tar. Attributes that an archive gives to all its entries are left out, as the library copies
- * them for each entry, and those of one entry are bounded, as it reads them in one go: a small archive with many would
- * keep this process busy for hours.
+ * A tar extractor hardened against CPU exhaustion. Drops global PAX headers, which tar-stream copies for every entry,
+ * and bounds per-entry headers, which it parses synchronously.
  */
 export function tarReader(): Extract {
   const reader = extract() as Extract & LongHeaders
   const decode = reader._decodeLongHeader.bind(reader)
   let left = MOST_HEADER_BYTES
   reader.on('entry', ({ size }) => {
-    // the library would wait for ever for the end of such an entry, and with it all who wait for their turn
+    // tar-stream would wait indefinitely for the entry to end, blocking everything queued behind it.
     if (!Number.isInteger(size)) reader.destroy(new Error('the size of an entry is no number'))
     left = Math.min(MOST_HEADER_BYTES, left + USUAL_HEADER_BYTES)
   })

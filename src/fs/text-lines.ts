@@ -1,14 +1,13 @@
 import { createReadStream } from 'node:fs'
 
-/** The lines of a text file, and what follows the last of them unless it is empty. */
+/** The lines of a text file, including an unterminated last line. */
 export function textLines(path: string): AsyncGenerator<string> {
   return linesIn(createReadStream(path, { encoding: 'utf8', highWaterMark: 1024 * 1024 }) as AsyncIterable<string>)
 }
 
 /**
- * Cuts text at newlines only: JSON may contain other separators of lines, and later versions of Node's own reader cut
- * there too.
- * @param check sees a line that has not ended yet, and may throw when it is too long
+ * Splits on LF only. Newer versions of readline also split on Unicode line separators, which JSON may contain.
+ * @param check called with the partial line; may throw if it is too long
  */
 export async function* linesIn(
   texts: AsyncIterable<string>,

@@ -2,12 +2,12 @@ import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 
-/** Machines may share a disk, and each knows its own processes only. */
+/** Machines may share a disk, but PIDs are meaningful only per machine. */
 export const HOST_TAG = hostname().replaceAll(/\W/g, '')
 
 /**
- * Makes a folder in `parent` for things that are not finished. When this process is killed, the next call of any
- * process removes it. New folders are closed to other users: what is made may be an image with private files.
+ * Creates a scratch directory in `parent` and removes those of dead processes. It is owner-only because it may hold an
+ * image with private files.
  */
 export async function workFolder(parent: string): Promise<string> {
   await mkdir(parent, { recursive: true, mode: 0o700 })
@@ -15,12 +15,12 @@ export async function workFolder(parent: string): Promise<string> {
   return await processFolder(parent)
 }
 
-/** Makes a folder in `parent` that ends with this process. */
+/** Creates a directory in `parent` that becomes stale when this process exits. */
 export async function processFolder(parent: string): Promise<string> {
   return await mkdtemp(join(parent, `${process.pid}-${HOST_TAG}-`))
 }
 
-/** Names of such folders of this machine whose processes have ended. */
+/** Names of this machine's scratch directories whose processes have exited. */
 export async function leftFolders(parent: string): Promise<readonly string[]> {
   return (await readdir(parent)).filter(name => {
     const [pid, machine] = name.split('-')
@@ -33,7 +33,7 @@ export function processExists(pid: number): boolean {
     process.kill(pid, 0)
     return true
   } catch (error) {
-    // it belongs to another user
+    // EPERM means that it exists under another user.
     return (error as NodeJS.ErrnoException).code === 'EPERM'
   }
 }

@@ -1,9 +1,8 @@
 import { BoundedMap } from '../util/bounded-map.ts'
 
-/** What would take longer to pay back is forgiven: others at the address of a stranger wait for its debt, too. */
+/** Debt is capped because peers that share an abuser's address wait for it too. */
 const MOST_DEBT_MS = 5 * 60_000
 
-/** A rate with room for bursts. */
 export class TokenBucket {
   readonly #perMs: number
   readonly #burst: number
@@ -11,7 +10,7 @@ export class TokenBucket {
   #tokens: number
   #at: number
 
-  /** @param around a wider one, from which whatever is taken here is taken as well */
+  /** @param around an enclosing bucket that is charged as well */
   constructor(perSecond: number, burst: number, now: number, around?: TokenBucket) {
     this.#around = around
     this.#perMs = perSecond / 1000
@@ -20,7 +19,7 @@ export class TokenBucket {
     this.#at = now
   }
 
-  /** Takes tokens, more than there are if need be. Returns the milliseconds to wait then, 0 within the rate. */
+  /** Takes tokens, going into debt if necessary. Returns the milliseconds to wait, or 0 within the rate. */
   take(tokens: number, now: number): number {
     this.#refill(now)
     this.#tokens = Math.max(this.#tokens - tokens, -MOST_DEBT_MS * this.#perMs)
@@ -28,7 +27,7 @@ export class TokenBucket {
     return this.#around === undefined ? waitMs : Math.max(waitMs, this.#around.take(tokens, now))
   }
 
-  /** Takes tokens if there are so many. */
+  /** Takes tokens only if enough are available. */
   tryTake(now: number, tokens = 1): boolean {
     this.#refill(now)
     if (this.#tokens < tokens || this.#around?.tryTake(now, tokens) === false) return false
@@ -36,7 +35,7 @@ export class TokenBucket {
     return true
   }
 
-  /** Whether more had been taken than there was when it was last used. */
+  /** Whether the balance was negative at the last use. */
   get wasInDebt(): boolean {
     return this.#tokens < 0
   }

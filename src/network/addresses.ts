@@ -12,10 +12,10 @@ export interface DialAddress {
   readonly port: number
 }
 
-/** From where an IP address can be reached: this machine, this network, everywhere. */
+/** Where an IP address is reachable from. */
 type Scope = 'loopback' | 'private' | 'public'
 
-/** The endpoint of an address that begins with `/ip4|ip6/…/tcp/…`; undefined for names, other transports and port 0. */
+/** The endpoint of an `/ip4|ip6/…/tcp/…` address; undefined for DNS names, other transports and port 0. */
 export function endpointOf(address: Multiaddr): DialAddress | undefined {
   const [first, second] = address.getComponents()
   if (first === undefined || second?.name !== 'tcp' || (first.name !== 'ip4' && first.name !== 'ip6')) return undefined
@@ -25,13 +25,13 @@ export function endpointOf(address: Multiaddr): DialAddress | undefined {
   return { ip: plainIp(ip), port }
 }
 
-/** What is dialled for an address: a host and port, which may be those of a relay. */
+/** The host and port actually dialled, which may be a relay's. */
 export function dialTargetOf(address: Multiaddr): string {
   const endpoint = endpointOf(address)
   return endpoint === undefined ? address.toString() : `${endpoint.ip} ${endpoint.port}`
 }
 
-/** Turns an IPv4 address that was written as IPv6, in either spelling, into plain IPv4. */
+/** Converts an IPv4-mapped IPv6 address, dotted or hex, to IPv4. */
 export function plainIp(ip: string): string {
   const [, dotted, high, low] = /^::ffff:(?:(\d+\.\d+\.\d+\.\d+)|([0-9a-f]{1,4}):([0-9a-f]{1,4}))$/i.exec(ip) ?? []
   return high === undefined || low === undefined ? (dotted ?? ip) : ipv4Of([parseInt(high, 16), parseInt(low, 16)])
@@ -48,7 +48,7 @@ function groupsOf(ipv6: string): number[] {
   return [...before, ...Array.from({ length: Math.max(0, left) }, () => '0'), ...after].map(it => parseInt(it, 16))
 }
 
-/** The IPv4 host behind an address of 6to4 or Teredo, else the address. Each can give itself any number of those. */
+/** Maps a 6to4 or Teredo address to its IPv4 host, which can create any number of them. Others are unchanged. */
 function beforeTunnel(ip: string): string {
   if (!/^200[12]:/.test(ip)) return ip
   const groups = groupsOf(ip)
@@ -57,8 +57,8 @@ function beforeTunnel(ip: string): string {
 }
 
 /**
- * The name of a host for limits per host. A host on IPv6 gets at least a prefix of 64 bits, so all of its 2^64
- * addresses count as one. So do the 2^24 that any user of this machine can come from.
+ * The key for per-host limits. An IPv6 host controls at least a /64, and any local user all of 127.0.0.0/8, so each
+ * counts as one host.
  */
 export function hostNetwork(address: string): string {
   const ip = beforeTunnel(address)
@@ -67,29 +67,26 @@ export function hostNetwork(address: string): string {
   return `${prefix.map(group => group.toString(16)).join(':')}::/64`
 }
 
-/**
- * The site that a host network belongs to. On IPv6 one owner often has a prefix of 48 bits, and in it 65,536 networks
- * that could each be a host.
- */
+/** Widens an IPv6 /64 to its /48, since one owner often controls all 65,536 subnets. */
 export function siteOf(host: string): string {
   return host.replace(/:[^:]+::\/64$/, '::/48')
 }
 
 /**
- * The site at the other end of a connection, which tells strangers apart; undefined for one through a relay, and for
- * one from inside: behind a container engine or a proxy, all peers seem to have one private address.
+ * The public IPv4 address or IPv6 /48 that distinguishes untrusted peers. Undefined for relayed and private addresses:
+ * behind a container engine or proxy, all peers appear to share one.
  */
 export const publicNetwork = remembering((address): string | undefined => {
   const ip = isRelayed(address) ? undefined : endpointOf(address)?.ip
   return ip === undefined || scopeOf(ip) !== 'public' ? undefined : siteOf(hostNetwork(ip))
 })
 
-/** Who is at the other end of a connection: its site where that is known, as keys cost nothing. */
+/** Identifies the remote by network where possible, because peer ids are free (Sybil attack). */
 export function hostOrPeer({ remoteAddr, remotePeer }: Connection): string {
   return publicNetwork(remoteAddr) ?? remotePeer.toString()
 }
 
-/** Remembers what `find` says of an address: whenever a peer comes, a node asks it of all that are connected. */
+/** Memoizes `find`. Each new connection triggers a lookup for all existing ones. */
 export function remembering<T>(find: (address: Multiaddr) => T): (address: Multiaddr) => T {
   const known = new WeakMap<Multiaddr, { readonly found: T }>()
   return address => {
@@ -100,8 +97,8 @@ export function remembering<T>(find: (address: Multiaddr) => T): (address: Multi
 }
 
 /**
- * The address of a peer of which `publicNetwork` knows nothing: many others may have it. A connection that was dialled
- * by a name has only that, and so have all through such a relay.
+ * The key for an address that has no `publicNetwork` and may be shared by many peers. Uses the DNS name if the peer or
+ * its relay was dialled by name.
  */
 export function sharedAddress(address: Multiaddr): string | undefined {
   if (publicNetwork(address) !== undefined) return undefined
@@ -110,7 +107,7 @@ export function sharedAddress(address: Multiaddr): string | undefined {
   return SHARED_ADDRESS + (ip === undefined ? name.toLowerCase() : siteOf(hostNetwork(ip)))
 }
 
-/** The address of a connection. For one that was dialled by a name, the IP address that has answered, if known. */
+/** The remote address of a connection, with a DNS name replaced by the socket's IP address if known. */
 export function reachedAt(connection: Connection): Multiaddr {
   const { remoteAddr } = connection
   if (endpointOf(remoteAddr) !== undefined) return remoteAddr
@@ -122,9 +119,8 @@ export function reachedAt(connection: Connection): Multiaddr {
 export const RELAYED_HOST = 'relayed'
 
 /**
- * The host of a stranger that works for a coordinator. Nothing tells apart those who come through relays, so they are
- * one: else a single host could confirm its own results. So are those of which only a name is known. Undefined on this
- * machine, where people try several workers.
+ * The host identity of an untrusted worker. Relayed and DNS-only workers are indistinguishable and count as one host,
+ * or a single host could verify its own results. Undefined for local workers, so that users can try out several.
  */
 export function workerHost(address: Multiaddr): string | undefined {
   if (address.getComponents()[0]?.name === 'unix' && !isRelayed(address)) return undefined
@@ -143,7 +139,7 @@ export function scopeOf(ip: string): Scope {
   return isGlobalUnicast(host) && isPrivateIp(host) === false ? 'public' : 'private'
 }
 
-/** libp2p's list of private ranges lacks multicast, and all of IPv6 that belongs to no host. */
+/** libp2p's private ranges omit multicast and IPv6 outside 2000::/3. */
 function isGlobalUnicast(ip: string): boolean {
   const [first = ''] = ip.split(/[.:]/)
   return isIPv4(ip) ? Number(first) < 224 : /^[23][0-9a-f]{3}$/i.test(first)
@@ -153,31 +149,31 @@ export function isRelayed(address: Multiaddr): boolean {
   return address.getComponents().some(({ name }) => name === 'p2p-circuit')
 }
 
-/** The id of the peer that an address leads to. */
+/** The id of the destination peer. */
 export function peerOf(address: Multiaddr): string | undefined {
   return address.getComponents().findLast(component => component.name === 'p2p')?.value
 }
 
-/** The id of the relay that an address leads through. */
+/** The id of the relay in a circuit address. */
 export function relayOf(address: Multiaddr): string | undefined {
   return /\/p2p\/([^/]+)\/p2p-circuit/.exec(address.toString())?.[1]
 }
 
-/** An address through a relay has the id of that, too. */
+/** Appends the peer id if missing. Checks only the last component, since a relay's id may come earlier. */
 export function withPeer(address: Multiaddr, peer: string): Multiaddr {
   return address.getComponents().at(-1)?.name === 'p2p' ? address : address.encapsulate(`/p2p/${peer}`)
 }
 
-/** These addresses and those of the relays that they lead through, each once. */
+/** The addresses plus those of their relays, deduplicated. */
 export function withRelays(addresses: readonly Multiaddr[]): Multiaddr[] {
   const relays = addresses.flatMap(it => (relayOf(it) === undefined ? [] : it.decapsulate('/p2p-circuit')))
   return [...new Map([...addresses, ...relays].map(it => [String(it), it])).values()]
 }
 
-/** An address through a relay has two peer ids; this leaves room to spare. */
+/** Ample for a circuit address with two peer ids. */
 export const MAX_ADDRESS_CHARS = 300
 
-/** Parses an address that a peer sent; undefined when it is invalid or longer than any honest one. */
+/** Parses an untrusted address; undefined if invalid or too long. */
 export function parsedAddress(text: string): Multiaddr | undefined {
   if (text.length > MAX_ADDRESS_CHARS) return undefined
   try {

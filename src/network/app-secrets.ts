@@ -15,7 +15,7 @@ export const APP_SECRETS = {
   answer: Type.Union([
     Type.Object({
       variables: Type.Record(
-        // neither "=" nor a null byte can be part of a name
+        // Names cannot contain "=" or NUL.
         Type.String({ pattern: '^[A-Za-z0-9_.-]{1,256}$' }),
         Type.String({ maxLength: LIMITS.secretBytes, pattern: '^[^\\0]*$' }),
         { additionalProperties: false, maxProperties: 1024 }
@@ -24,19 +24,19 @@ export const APP_SECRETS = {
     Type.Object({ refusal: Type.String({ maxLength: LIMITS.reasonChars }) })
   ]),
   questionBytes: 256,
-  // room for escapes and names
+  // Allows for JSON escapes and variable names.
   answerBytes: 4 * LIMITS.secretBytes,
   answerMs: 10_000,
   atOnce: 8
 }
 
 /**
- * The secrets that the app of a job is given, as variables of its environment.
- * @throws NightshiftError with what the peer is told, when it may not have them
+ * Looks up a job's secrets as environment variables.
+ * @throws NightshiftError if the peer is not authorized; the message is sent to it
  */
 export type SecretsFor = (peer: string, jobId: string) => Promise<Variables>
 
-/** Gives workers the secrets of the jobs they run. They travel on a stream of their own, and are stored nowhere. */
+/** Serves job secrets to workers. They use a separate stream and are never persisted. */
 export async function serveSecrets(node: Libp2p, secretsFor: SecretsFor, log: Logger): Promise<void> {
   await answerQuestions(
     node,
@@ -50,12 +50,12 @@ export async function serveSecrets(node: Libp2p, secretsFor: SecretsFor, log: Lo
   )
 }
 
-/** Tasks of a job that begin within this time share an answer: each question opens a stream, and those are few. */
+/** Tasks of a job that start within this window share a response, because streams are limited. */
 const SHARED_MS = 1000
 
 /**
- * Makes what asks a coordinator for the secrets of a job that this worker has a lease of.
- * @throws NS_E_UNAUTHORIZED when it refuses, with its reason; NS_E_UNREACHABLE when it does not answer
+ * Creates the client that fetches a leased job's secrets from its coordinator.
+ * @throws NS_E_UNAUTHORIZED with the coordinator's reason; NS_E_UNREACHABLE if it does not respond
  */
 export function secretsClient(node: Libp2p): Transport['secrets'] {
   const answers = new Map<string, SharedLoad<Variables>>()

@@ -1,14 +1,14 @@
 import type { Clock } from '../model/services.ts'
 
-/** Fewer bytes in one busy time say more about latency than about bandwidth. */
+/** Smaller samples measure latency rather than bandwidth. */
 const LEAST_BYTES = 256 * 1024
-/** A longer busy time is sampled before it ends. */
+/** A longer busy period is sampled before it ends. */
 const LONGEST_MS = 5000
 const NEW_SAMPLE_WEIGHT = 0.25
 
 /**
- * Bytes per second that come in while anything comes in, smoothed. Transfers at the same time share the line, so all of
- * them count together, over the time in which there was at least one.
+ * Moving average of download throughput. Concurrent transfers share the link, so their bytes are summed over the time
+ * in which at least one was active.
  */
 export class BandwidthMeter {
   readonly #clock: Clock
@@ -17,18 +17,18 @@ export class BandwidthMeter {
   #since = 0
   #bytes = 0
 
-  /** @param known result of earlier measurements; 0 without any */
+  /** @param known the previous estimate, or 0 */
   constructor(clock: Clock, known = 0) {
     this.#clock = clock
     this.#smoothed = known
   }
 
-  /** A whole number; 0 while nothing was measured. */
+  /** An integer; 0 until the first sample. */
   get bytesPerSecond(): number {
     return Math.round(this.#smoothed)
   }
 
-  /** Measures a transfer. One that fails counts for its time, which others may have used. */
+  /** Measures a transfer. A failed one still counts as busy time, which other transfers may have used. */
   async measure(bytes: number, transfer: () => Promise<void>): Promise<void> {
     if (this.#active++ === 0) this.#begin()
     let moved = 0

@@ -12,12 +12,10 @@ import { PeerFault } from './peer-faults.ts'
 import { framed, toError } from './stream-io.ts'
 
 const NOTHING = new Uint8Array(0)
-/** A piece goes to the store in parts: a peer that stops in one would keep megabytes here for each of its streams. */
+/** Pieces are stored in parts of this size, so that a peer stalling mid-piece cannot pin megabytes per stream. */
 const PART_BYTES = 128 * 1024
 
-/**
- * Pulls content by hash in pieces of 1 MiB, four of them in flight. The store verifies the whole before it keeps it.
- */
+/** Fetches blobs by hash in 1 MiB pieces, four in flight. The store verifies the hash before keeping a blob. */
 export class BlobClient {
   readonly #streams: BlobStreams
   readonly #shares = new ReadAheadShares()
@@ -28,23 +26,21 @@ export class BlobClient {
   }
 
   /**
-   * Fetches content into a store, unless it is there.
-   *
-   * @throws NS_E_BLOB_MISSING when the peer does not have it, NS_E_BLOB_CORRUPT when it sent something else,
-   * NS_E_UNAUTHORIZED when it refuses, NS_E_UNREACHABLE when it cannot be asked or falls silent for 30 s,
-   * NS_E_ABORTED with the signal
+   * Fetches a blob unless the store already has it.
+   * @throws NS_E_BLOB_MISSING, NS_E_BLOB_CORRUPT, NS_E_UNAUTHORIZED or NS_E_ABORTED; NS_E_UNREACHABLE if the peer is
+   * not connected or stalls for 30 s
    */
   async fetch(peer: string, ref: BlobRef, into: Pick<BlobStore, 'has' | 'put'>, signal: AbortSignal): Promise<void> {
     if (!/^[0-9a-f]{64}$/.test(ref.sha256) || !Number.isSafeInteger(ref.size) || ref.size < 0) {
       throw new NightshiftError(
         'NS_E_PROTOCOL',
-        `${JSON.stringify(ref.sha256.slice(0, 80))} of ${ref.size} bytes names no content`
+        `${JSON.stringify(ref.sha256.slice(0, 80))} of ${ref.size} bytes is not a valid blob reference`
       )
     }
     if (await into.has(ref.sha256)) return
     const watchdog = new Watchdog(
       PROGRESS_MS,
-      () => unreachable(peer, `no byte came for ${PROGRESS_MS / 1000} s`),
+      () => unreachable(peer, `no data received for ${PROGRESS_MS / 1000} s`),
       signal,
       this.#stop.signal
     )
@@ -80,20 +76,20 @@ export class BlobClient {
     } finally {
       this.#shares.end(taken)
       if (finished) this.#streams.giveBack(peer, taken)
-      else this.#streams.discard(peer, taken, new Error('the fetch was given up'))
+      else this.#streams.discard(peer, taken, new Error('the fetch was abandoned'))
     }
   }
 
   /**
-   * Takes a stream with its share, asks for the first pieces and waits until one begins. An old stream may have been
-   * closed by its peer, or be of no use any more: then the next one is tried.
+   * Acquires a stream and its read-ahead share, requests the first pieces and waits for the first reply. Retries on
+   * another stream if a pooled one is stale.
    */
   async #firstPiece(peer: string, ref: BlobRef, watchdog: Watchdog): Promise<{ taken: BlobStream; length: number }> {
     for (;;) {
       const taken = await this.#streams.take(peer, watchdog.signal)
       this.#shares.begin(taken)
       try {
-        if (hasSavedUp(taken)) throw new Error('it was granted more room than is left now')
+        if (hasSavedUp(taken)) throw new Error('the receive window exceeds the read-ahead share')
         for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) ask(taken, ref, piece)
         return { taken, length: await lengthOf(taken, peer, ref, 0, watchdog) }
       } catch (error) {
@@ -107,7 +103,7 @@ export class BlobClient {
   }
 }
 
-/** @param firstLength of the first piece, whose reply has been read */
+/** @param firstLength length of the first piece, whose reply has already been read */
 async function* pieces(
   taken: BlobStream,
   peer: string,
@@ -131,7 +127,7 @@ async function* pieces(
   }
 }
 
-/** Does not wait for room: a peer that reads nothing could have megabytes wait here meanwhile. */
+/** Ignores backpressure: while we waited, a peer that never reads could make us buffer megabytes. */
 function ask({ stream }: BlobStream, ref: BlobRef, piece: number): void {
   const offset = piece * LIMITS.blobPieceBytes
   if (offset >= ref.size) return
@@ -139,7 +135,7 @@ function ask({ stream }: BlobStream, ref: BlobRef, piece: number): void {
   stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(ref.sha256, 'hex')), offset, length })))
 }
 
-/** Reads the reply that comes before a piece. */
+/** Reads the reply header that precedes a piece. */
 async function lengthOf(
   { reader }: BlobStream,
   peer: string,
@@ -154,8 +150,8 @@ async function lengthOf(
 }
 
 /**
- * Reads the reply for one piece of content. Returns the number of bytes that follow it.
- * @throws NS_E_BLOB_MISSING, NS_E_UNAUTHORIZED, or NS_E_BLOB_CORRUPT for a reply that does not fit the request
+ * Parses a reply header and returns the payload length.
+ * @throws NS_E_BLOB_MISSING, NS_E_UNAUTHORIZED, or NS_E_BLOB_CORRUPT if it does not match the request
  */
 export function parseReply(head: Uint8Array, peer: string, ref: BlobRef, piece: number): number {
   const { status, size, length } = decoded(head)
@@ -164,14 +160,11 @@ export function parseReply(head: Uint8Array, peer: string, ref: BlobRef, piece: 
       remedy: 'fetch it from another peer'
     })
   if (status === BlobStatus.DENIED)
-    throw new NightshiftError(
-      'NS_E_UNAUTHORIZED',
-      `the peer ${peer} does not give the content ${ref.sha256} to this node`
-    )
+    throw new NightshiftError('NS_E_UNAUTHORIZED', `the peer ${peer} denied access to the content ${ref.sha256}`)
   const expected = Math.min(LIMITS.blobPieceBytes, ref.size - piece * LIMITS.blobPieceBytes)
   if (size !== ref.size || length !== expected) {
     throw corrupt(
-      `the peer ${peer} sends ${length} of ${size} bytes for ${ref.sha256}, expected were ${expected} of ${ref.size}`
+      `the peer ${peer} sends ${length} of ${size} bytes for ${ref.sha256}, expected ${expected} of ${ref.size}`
     )
   }
   return length
@@ -189,7 +182,7 @@ function corrupt(message: string): NightshiftError {
   return new NightshiftError('NS_E_BLOB_CORRUPT', message, { remedy: 'fetch it from another peer' })
 }
 
-/** Turns any error into one that a fetch may end with. */
+/** Maps any error to one that `fetch` documents. */
 function fetchError(peer: string, error: Error): Error {
   if (error instanceof PeerFault)
     return error.offence
@@ -201,7 +194,7 @@ function fetchError(peer: string, error: Error): Error {
 const OPEN_DEADLINE_MS = 10_000
 
 interface BlobStream extends Incoming {
-  /** true after an earlier fetch: the peer may have closed it meanwhile */
+  /** taken from the pool, so the peer may have closed it */
   readonly reused: boolean
 }
 
@@ -211,7 +204,7 @@ interface Pool {
   readonly waiting: Array<() => void>
 }
 
-/** A few streams per peer, kept open between fetches: the next fetch costs no negotiation. */
+/** Per-peer stream pools, which save protocol negotiation on later fetches. */
 class BlobStreams {
   readonly #node: Libp2p
   readonly #pools = new Map<string, Pool>()
@@ -223,7 +216,7 @@ class BlobStreams {
     this.#timer.unref()
   }
 
-  /** Takes a stream to a peer; waits while all are busy. The caller must give it back or discard it. */
+  /** Acquires a stream, waiting while all are busy. The caller must release or discard it. */
   async take(peer: string, signal: AbortSignal): Promise<BlobStream> {
     const pool = this.#pool(peer)
     while (pool.open >= BLOB_STREAMS_PER_PEER && pool.idle.length === 0) await waitForTurn(pool, signal)
@@ -232,9 +225,9 @@ class BlobStreams {
       if (idle === undefined) break
       idle.stream.removeEventListener('message', idle.onMessage)
       if (usable(idle)) return { stream: idle.stream, reader: idle.reader, site: idle.site, reused: true }
-      this.discard(peer, idle, new Error('it cannot be used again'))
+      this.discard(peer, idle, new Error('the stream is not reusable'))
     }
-    // it was forgotten if its last stream has just been discarded
+    // Discarding the last stream removes the pool.
     this.#pools.set(peer, pool)
     pool.open++
     try {
@@ -245,9 +238,9 @@ class BlobStreams {
     }
   }
 
-  /** For a stream whose last request was answered. It ends when more comes: megabytes of that would wait in memory. */
+  /** Pools a stream with no outstanding requests. Unsolicited data discards it, to avoid buffering megabytes. */
   giveBack(peer: string, taken: BlobStream): void {
-    const discard = (): void => this.discard(peer, taken, new Error('it cannot be used again'))
+    const discard = (): void => this.discard(peer, taken, new Error('the stream is not reusable'))
     if (!usable(taken)) return discard()
     const pool = this.#pool(peer)
     const onMessage = (): void => {
@@ -309,7 +302,7 @@ class BlobStreams {
 }
 
 /**
- * An open connection to a peer, a direct one if there is any.
+ * An open connection to a peer, preferably direct.
  * @throws NS_E_UNREACHABLE
  */
 export function connectionTo(node: Libp2p, peer: string): Connection {
@@ -342,7 +335,7 @@ async function waitForTurn(pool: Pool, signal: AbortSignal): Promise<void> {
 }
 
 function unreachable(peer: string, why: string, cause?: unknown): NightshiftError {
-  return new NightshiftError('NS_E_UNREACHABLE', `the peer ${peer} cannot be asked for content: ${why}`, {
+  return new NightshiftError('NS_E_UNREACHABLE', `cannot fetch content from the peer ${peer}: ${why}`, {
     remedy: 'try again, or fetch it from another peer',
     cause
   })

@@ -13,16 +13,16 @@ import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, untilClosed, write } from './stream-io.ts'
 
 export const BLOB_PROTOCOL = '/nightshift/blob/1.0.0'
-/** a request or reply without its raw bytes */
+/** Maximum size of a request or reply header. */
 export const BLOB_MESSAGE_BYTES = 256
-/** streams one peer may have open for blobs, on one connection */
+/** Maximum blob streams per connection. */
 export const BLOB_STREAMS_PER_PEER = 8
-/** A transfer ends after this time without a byte. */
+/** A transfer times out after this long without data. */
 export const PROGRESS_MS = 30_000
 /** A stream without requests is closed after this time. */
 export const STREAM_IDLE_MS = 60_000
 
-/** Requests of one host. Each may take a tenth of a millisecond, whether it is granted or not. */
+/** Requests per host. Each can cost 0.1 ms, even if denied. */
 const RATE = LIMITS.blobRequestRate
 
 /** Whether a peer may fetch this content. */
@@ -40,20 +40,20 @@ interface BlobServerInit {
   readonly authorize: Authorize
   /** see `HostRates` */
   readonly local: boolean
-  /** whether the owner named a peer */
+  /** whether a peer is allowlisted */
   readonly isNamed: (peer: string) => boolean
   readonly onFault: (peer: string, fault: PeerFault) => void
   readonly log: Logger
 }
 
-/** Serves content by hash to peers that ask for it piece by piece. */
+/** Serves blobs by hash, one piece per request. */
 export class BlobServer {
   readonly #init: BlobServerInit
   readonly #stop = new AbortController()
   readonly #memory = new Limiter(READ_AHEAD_BYTES)
-  /** behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes */
+  /** Separate, because peers behind a relay or proxy share an address and new connections inherit its debt. */
   readonly #rates: { readonly ofNamed: HostRates; readonly ofStrangers: HostRates }
-  /** of all streams: with a turn for each, those of one host would keep all else waiting for most of a second */
+  /** Shared by all streams: with a time slice each, one host could block the event loop for almost a second. */
   readonly #breaks = new Breaks()
   readonly #shares = new WeakMap<Connection, Share>()
 
@@ -99,7 +99,7 @@ export class BlobServer {
     }
   }
 
-  /** One for all its streams: with one for each, a host could ask four times as often as it may. */
+  /** One share per connection. A share per stream would give a host four times its rate. */
   #shareOf(connection: Connection): Share {
     const known = this.#shares.get(connection)
     if (known !== undefined) return known
@@ -114,7 +114,7 @@ export class BlobServer {
   async #request(reader: StreamReader): Promise<Piece | undefined> {
     const idle = new Watchdog(
       STREAM_IDLE_MS,
-      () => new PeerFault('DEADLINE_PASSED', 'no request came'),
+      () => new PeerFault('DEADLINE_PASSED', 'timed out waiting for a request'),
       this.#stop.signal
     )
     try {
@@ -155,7 +155,7 @@ export class BlobServer {
   }
 }
 
-/** Reads one request. Throws a PeerFault for anything else. */
+/** @throws PeerFault for an invalid request */
 export function parseRequest(bytes: Uint8Array): Piece {
   const { sha256, offset, length } = decoded(bytes)
   if (sha256.length !== 32)
@@ -178,9 +178,9 @@ function decoded(bytes: Uint8Array): BlobRequest {
 }
 
 const READ_BYTES = 512 * 1024
-/** With the heads of its frame and of a reply this fits into one encrypted packet; 64 KiB would take two. */
+/** Fits one Noise packet together with the frame and reply headers; 64 KiB would need two. */
 const SEND_BYTES = 64 * 1024 - 64
-/** Memory for reading ahead, of all streams together. */
+/** Total read-ahead memory across all streams. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024
 
 interface Block {
@@ -190,8 +190,8 @@ interface Block {
 }
 
 /**
- * Reads content piece after piece for sending. Large content is read ahead into two blocks that are used again and
- * again. The caller gets small copies of them, because libp2p may keep the memory it is given.
+ * Reads a blob sequentially, double-buffering large ones. Returns small copies, because libp2p may retain the buffers
+ * it is given.
  */
 class BlobCursor {
   readonly #blobs: BlobStore
@@ -213,15 +213,15 @@ class BlobCursor {
   }
 
   /**
-   * Whether a piece is the next one, or the first of some content. Nodes ask for no other, and for each jump a file
-   * would be opened and a megabyte read, however little is sent.
+   * Whether a piece is the next in sequence or starts a blob. Honest nodes never seek, and each seek would open a file
+   * and read a megabyte however little is requested.
    */
   leadsTo({ sha256, offset }: Piece): boolean {
     if (sha256 === this.#sha256 && offset === this.#position) return true
     return offset === 0 && (this.#sha256 === '' || this.#position >= LIMITS.blobPieceBytes)
   }
 
-  /** Moves to an offset of some content. Returns its size, or undefined when it is not stored here. */
+  /** Seeks within a blob. Returns its size, or undefined if it is not stored. */
   async seek(sha256: string, offset: number): Promise<number | undefined> {
     if (sha256 === this.#sha256 && offset === this.#position) return this.#size
     if (sha256 !== this.#sha256 || this.#path !== undefined) {
@@ -290,7 +290,7 @@ class BlobCursor {
     const length = Math.min(buffer.length, this.#size - offset)
     this.#readAt = offset + length
     this.#ahead = readBlock(this.#path, buffer, offset, length)
-    // the error is thrown where the block is used, and it may never be used
+    // The error surfaces when the block is awaited, which may never happen.
     this.#ahead.catch(() => undefined)
   }
 
@@ -308,8 +308,8 @@ class BlobCursor {
 }
 
 /**
- * Opens the file for this block only. A peer can keep its stream for as long as it likes, and content that is deleted
- * meanwhile would stay on the disk, where nothing counts it.
+ * Reopens the file for each block. Otherwise a peer holding its stream open would keep a deleted blob on disk, outside
+ * any quota.
  */
 async function readBlock(path: string | undefined, buffer: Buffer, offset: number, length: number): Promise<Block> {
   const file = path === undefined ? undefined : await open(path, 'r')

@@ -5,15 +5,15 @@ import type { ControlSession } from './control/session.ts'
 import type { NetworkNode } from './libp2p/node.ts'
 
 const CHECK_MS = 5_000
-/** A peer that was heard of within this time is not pinged. */
+/** Only peers idle for this long are pinged. */
 const QUIET_MS = 10_000
 const ANSWER_MS = 10_000
-/** With three pings lost in a row: a peer whose event loop stands still for half a minute is busy, not gone. */
+/** Consecutive lost pings before disconnecting. A busy peer's event loop can stall for 30 s. */
 const MOST_LOST = 3
 
 interface ConnectedPeer {
   readonly session: ControlSession
-  /** the peer's clock less the time this process has run, milliseconds: it shows when our own clock is set */
+  /** the peer's wall clock minus our monotonic clock, so that later changes to our wall clock show as skew */
   readonly clockOffsetMs: number | undefined
   lostPings: number
   isPinged: boolean
@@ -26,9 +26,8 @@ interface ConnectedPeersInit {
 }
 
 /**
- * The peers with a control stream: their Hello, and whether they still answer. TCP notices only after a quarter of an
- * hour that a cable was pulled or an address has moved. libp2p's own monitor gives up after one lost ping, too soon for
- * a machine at work.
+ * Tracks the Hello and liveness of peers with a control stream. TCP takes 15 minutes to detect a dead link, and
+ * libp2p's monitor gives up after one lost ping, too soon for a loaded machine.
  */
 export class ConnectedPeers {
   readonly #init: ConnectedPeersInit
@@ -80,13 +79,13 @@ export class ConnectedPeers {
     const { session } = peer
     const late = deadline(ANSWER_MS, this.#stop.signal)
     peer.isPinged = true
-    // any other failure is an answer too: the connection itself will say when it is closed
+    // Only a timeout counts as lost; a closed connection reports itself.
     const isAlive = await node.services.ping.ping(session.connection.remotePeer, { signal: late }).then(
       () => true,
       () => !late.aborted
     )
     peer.isPinged = false
-    // the peer may have a newer session by now, which must not be ended for the old one
+    // Do not close a newer session because the old one timed out.
     if (this.#stop.signal.aborted || this.#peers.get(session.peer) !== peer) return
     peer.lostPings = isAlive ? 0 : peer.lostPings + 1
     if (peer.lostPings >= MOST_LOST) onDead(session, clock.now() - session.heardAt)

@@ -1,6 +1,6 @@
 import { errorMessage } from '../model/errors.ts'
 
-/** Why a peer is not reached, and what its owner can do. */
+/** Why a peer is unreachable, and how to fix it. */
 export interface DialTrouble {
   readonly why: string
   readonly remedy?: string
@@ -17,28 +17,24 @@ const BROKE_OFF = [
   'StreamResetError',
   'StreamClosedError'
 ]
-/** Noise's message when the peer that answers has another key than the peer id in the address. */
+/** The Noise error for a remote key that does not match the peer id in the address. */
 const OTHER_IDENTITY = /identity key .* does not match expected/
 const BY_CODE: Readonly<Record<string, DialTrouble>> = {
   ECONNREFUSED: {
     why: 'nothing listens there',
     remedy:
-      'see that the node there runs, and that this is its address and port: ' +
-      '"nightshift status" prints them on its machine'
+      'check that the node is running at this address and port: ' + '"nightshift status" prints them on its machine'
   },
-  ENOTFOUND: { why: 'there is no machine of that name', remedy: 'check how the name is spelled' },
-  EAI_AGAIN: { why: 'the name could not be looked up', remedy: 'see whether this machine is connected to a network' },
-  EHOSTUNREACH: {
-    why: 'no way leads to that machine',
-    remedy: 'see whether it is on, and in a network this one can reach'
-  },
-  ENETUNREACH: { why: 'no way leads to that network', remedy: 'see whether this machine is connected to a network' }
+  ENOTFOUND: { why: 'unknown host name', remedy: 'check how the name is spelled' },
+  EAI_AGAIN: { why: 'the name could not be looked up', remedy: 'check that this machine is connected to a network' },
+  EHOSTUNREACH: { why: 'no route to host', remedy: 'check that it is on and in a reachable network' },
+  ENETUNREACH: { why: 'the network is unreachable', remedy: 'check that this machine is connected to a network' }
 }
 
 /**
- * Explains an error of a dial. A wrong network key looks like a broken connection, so the remedy names both.
- * @param inPrivate this node is part of a private network
- * @param seconds the deadline of the dial
+ * Explains a dial error. A wrong network key looks like a dropped connection, so the remedy covers both.
+ * @param inPrivate this node is in a private network
+ * @param seconds the dial timeout
  */
 export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number): DialTrouble {
   const { code, name, errors } = error as { code?: string; name?: string; errors?: readonly unknown[] }
@@ -46,18 +42,18 @@ export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number)
   if (name === 'TimeoutError' || name === 'AbortError' || code === 'ETIMEDOUT') {
     return {
       why: `no answer within ${seconds} s`,
-      remedy: 'see that the machine is on and that no firewall is in the way'
+      remedy: 'check that the machine is on and that no firewall blocks the port'
     }
   }
   if (OTHER_IDENTITY.test(errorMessage(error))) {
     return {
-      why: 'another node answers there than the one the address names',
+      why: 'the remote peer id does not match the address',
       remedy: 'ask its owner for the address again: "nightshift status" prints it on its machine'
     }
   }
   if (brokeOff(error)) {
     return {
-      why: `it answered and broke off before the two knew each other (${errorMessage(error)})`,
+      why: `the connection was closed during the handshake (${errorMessage(error)})`,
       remedy: inPrivate
         ? 'it may have another network key, or none: both nodes need the same file as --network-key'
         : 'it may be part of a private network, which needs --network-key, or be no node at all'
@@ -67,7 +63,7 @@ export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number)
   return known === undefined ? { why: errorMessage(error) } : { ...known, why: `${known.why} (${code})` }
 }
 
-/** True where the other end took the connection, and it ended before the two knew each other. */
+/** Whether the connection was accepted but closed during the handshake. */
 export function brokeOff(error: unknown): boolean {
   const { code, name = '' } = error as { code?: string; name?: string }
   return code === 'ECONNRESET' || BROKE_OFF.includes(name)

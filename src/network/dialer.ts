@@ -15,45 +15,45 @@ import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
 
 /**
- * A connection that lasted this long was a good one, and the next dial comes at once. With a longer time, a line that
- * breaks now and then would keep its node away for half a minute each time.
+ * A connection that lasts this long resets the backoff. With a higher threshold, each drop of a flaky link would cost
+ * 30 s.
  */
 const STABLE_MS = 5000
 const DIAL_DEADLINE_MS = 10_000
 /** With jitter the first wait is 0.2 s at most, the longest 30 s. */
 const REDIAL: Backoff = { firstMs: 130, mostMs: 20_000 }
-/** So often the addresses that the owner named are tried while their peer is connected in another way. */
+/** How often configured addresses are retried while the peer is connected by another route. */
 const GO_BACK_MS = 10_000
 const MAX_DISCOVERED = 256
 const MAX_FOUND_ADDRESSES = 8
-/** Strangers say where peers are, and must not make this node dial a host that has nothing to do with it. */
+/** Discovered addresses are untrusted and must not make this node flood an unrelated host. */
 const MAX_FOUND_PER_HOST = 4
 const ATTEMPTS = { found: 3, seen: 11 } as const
 
 interface Target {
-  /** addresses that the owner named and that are never given up; none for a peer that was discovered */
+  /** configured addresses, retried indefinitely; empty for a discovered peer */
   told: readonly Multiaddr[]
-  /** addresses that strangers named, newest first */
+  /** discovered, untrusted addresses, newest first */
   found: readonly Multiaddr[]
   /** id of the peer, from the address or the first connection */
   peer: string | undefined
   failures: number
-  /** short connections in a row */
+  /** consecutive short-lived connections */
   brief: number
   connectedAt: number | undefined
-  /** it was connected once */
+  /** has ever been connected */
   seen: boolean
-  /** it was connected in another way than the owner named, since that was tried last */
+  /** has connected by another route since the configured addresses were last tried */
   strayed: boolean
-  /** the addresses that the owner named did not answer when they were tried last */
+  /** the last dial to the configured addresses failed */
   isAway?: boolean
-  /** where it answered last */
+  /** address of the last successful dial */
   reachedAt: Multiaddr | undefined
   dialing: boolean
   timer: NodeJS.Timeout | undefined
-  /** why the last dial failed, and since when dials fail */
+  /** why the last dial failed, and when the failures began */
   trouble: (DialTrouble & { readonly since: number }) | undefined
-  /** why this node itself closes the connection */
+  /** why this node is closing the connection */
   closing: DialTrouble | undefined
 }
 
@@ -64,20 +64,20 @@ interface DialerInit {
   readonly log: Logger
   /** this node is part of a private network; default false */
   readonly inPrivate?: boolean
-  /** whether a connection that this node dials takes the place of one that the peer dialled; default: for none */
+  /** whether our outbound connection replaces the peer's inbound one; default never */
   readonly outranks?: (peer: string) => boolean
 }
 
 /**
- * Keeps this node connected to configured peers, and to discovered ones while they answer. It dials each peer once at a
+ * Maintains connections to configured peers, and to discovered ones while they are reachable. One dial per peer at a
  * time, with backoff.
  */
 export class Dialer {
   readonly #init: DialerInit
   readonly #targets = new Set<Target>()
-  /** discovered peers that are of no use */
+  /** discovered peers not worth redialling */
   readonly #useless = new BoundedMap<string, true>(MAX_DISCOVERED)
-  /** connections that were opened at addresses that the owner named */
+  /** connections opened to configured addresses */
   readonly #asTold = new WeakSet<Connection>()
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
@@ -88,7 +88,7 @@ export class Dialer {
     this.#init = init
   }
 
-  /** Starts to dial these addresses, and does so until `stop`. */
+  /** Keeps dialling these addresses until `stop`. */
   start(addresses: readonly Multiaddr[]): void {
     this.#init.node.addEventListener('peer:connect', this.#onConnect)
     this.#init.node.addEventListener('peer:disconnect', this.#onDisconnect)
@@ -103,7 +103,7 @@ export class Dialer {
     return [...this.#targets].some(target => target.peer === peer)
   }
 
-  /** Whether the owner named an address of this peer. */
+  /** Whether the peer has a configured address. */
   isTold(peer: string): boolean {
     return [...this.#targets].some(target => target.peer === peer && !isDiscovered(target))
   }
@@ -112,9 +112,7 @@ export class Dialer {
     return this.isTold(peer) && ![...this.#targets].some(target => target.peer === peer && target.isAway === true)
   }
 
-  /**
-   * Dials a peer that was found, unless it is of no use. A known peer that is away is also tried at these addresses.
-   */
+  /** Dials a discovered peer unless it is ignored. For a known, disconnected peer, adds the addresses. */
   addDiscovered({ id, multiaddrs }: PeerInfo): void {
     const peer = id.toString()
     if (
@@ -124,7 +122,7 @@ export class Dialer {
       peer === this.#init.node.peerId.toString()
     )
       return
-    // at an address with the id of another, that one would be taken for this peer, which is then not dialled any more
+    // Drop addresses with another peer id: that peer would take over the target, and this one would not be redialled.
     const own = multiaddrs.map(address => withPeer(address, peer)).filter(address => peerOf(address) === peer)
     const found = new Map(own.map(address => [dialTargetOf(address), address] as const))
     const addresses = [...found.values()].slice(0, MAX_FOUND_ADDRESSES)
@@ -139,8 +137,9 @@ export class Dialer {
   }
 
   /**
-   * When there are too many, the host that has most of them gives up its latest: its keys cost it nothing. Strangers
-   * can name peers for any host, so connected ones stay while half are away, but not for a few. None is closed.
+   * At capacity, evicts the newest target of the host with the most, since keys are free (Sybil attack). Anyone can
+   * advertise peers for any host, so connected targets are spared while at least half are disconnected. Eviction
+   * closes no connection.
    */
   #hasRoomFor(target: Target): boolean {
     const discovered = [...this.#targets].filter(isDiscovered)
@@ -155,7 +154,7 @@ export class Dialer {
     return true
   }
 
-  /** Stops to dial a discovered peer that is of no use; false when the peer was not discovered. */
+  /** Stops dialling a discovered peer and ignores it from now on; false for any other peer. */
   forget(peer: string): boolean {
     const target = [...this.#targets].find(known => known.peer === peer && isDiscovered(known))
     if (target === undefined) return false
@@ -164,7 +163,7 @@ export class Dialer {
     return true
   }
 
-  /** Notes why this node is about to close the connection to a peer. */
+  /** Records why this node is about to disconnect a peer. */
   explainClose(peer: string, trouble: DialTrouble): void {
     for (const target of this.#targets) if (target.peer === peer) target.closing = trouble
   }
@@ -227,7 +226,7 @@ export class Dialer {
       target.connectedAt = this.#init.clock.now()
       target.seen = true
       target.reachedAt = connection.remoteAddr
-      // if it was lost before the peer's id was known, no event reports it
+      // No event reports a connection lost before the peer id was known.
       if (connection.status !== 'open') this.#retry(target, { why: 'the connection was closed at once' })
     } catch (error) {
       this.#retry(target, dialTrouble(error, this.#init.inPrivate === true, DIAL_DEADLINE_MS / 1000))
@@ -236,7 +235,7 @@ export class Dialer {
     }
   }
 
-  /** Strangers say where a peer is, too: what they name must not use up the time of what the owner named. */
+  /** Dials configured addresses first, so that untrusted ones cannot use up their timeout. */
   async #reach(target: Target): Promise<Connection> {
     const { told, found } = target
     if (told.length === 0) return await this.#open(found)
@@ -245,7 +244,7 @@ export class Dialer {
     } catch (error) {
       target.isAway = true
       if (found.length === 0 || this.#stop.signal.aborted) throw error
-      // the owner is told of the address that they know
+      // Report the error for the configured address.
       return await this.#open(found).catch(() => Promise.reject(toError(error)))
     }
   }
@@ -256,7 +255,7 @@ export class Dialer {
   }
 
   async #openTold(target: Target, told: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
-    // libp2p answers with any connection that it has to the peer
+    // libp2p may return an existing connection.
     const before = this.#init.node.getConnections()
     const connection = await this.#open(told, { ...options, priority: TOLD })
     if (before.includes(connection)) return connection
@@ -266,8 +265,8 @@ export class Dialer {
   }
 
   /**
-   * Leaves other ways to a peer once one answers that the owner named. A stranger needs no key to pass a connection on
-   * from an address of theirs, and could keep it slow for good. A relay is no better than that.
+   * Fails back to a configured address and closes other routes. A relay, or anyone who proxies the connection (which
+   * needs no key), could otherwise throttle it indefinitely.
    */
   async #goBack(target: Target): Promise<void> {
     const { node, outranks, log } = this.#init
@@ -276,24 +275,24 @@ export class Dialer {
     const direct = target.told.filter(address => !isRelayed(address))
     if (peer === undefined || direct.length === 0) return
     const open = (): Connection[] => node.getConnections().filter(({ remotePeer }) => remotePeer.toString() === peer)
-    // it may have been opened as the relay of another
+    // The connection may have been opened to relay to another peer.
     const isNamed = (c: Connection): boolean => c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
     if (open().length > 0 && open().every(isNamed)) return void (target.isAway = false)
-    // also between two short connections: each of them puts the next dial off
+    // Also try between short-lived connections, since each one postpones the regular dial.
     if ((open().length === 0 && !strayed) || open().some(connection => this.#asTold.has(connection))) return
-    // else two that name each other would take turns without end
+    // Two nodes configured with each other would otherwise replace each other's connection forever.
     const isDialled = open().some(({ direction, remoteAddr }) => direction === 'inbound' && !isRelayed(remoteAddr))
     if (isDialled && outranks?.(peer) !== true) return
     try {
       const { remotePeer } = await this.#openTold(target, direct, { force: true })
-      // at an address without an id, another may answer by now
+      // An address without a peer id may now belong to another peer.
       target.peer = remotePeer.toString()
       if (target.peer !== peer) return
       for (const other of open())
-        if (!this.#asTold.has(other)) other.abort(new Error('the peer answers at the address that was named for it'))
+        if (!this.#asTold.has(other)) other.abort(new Error('switching to the configured address'))
     } catch (error) {
       target.told = rotated(target.told)
-      log.debug({ peer, why: errorMessage(toError(error)) }, 'a peer does not answer at the address that was named')
+      log.debug({ peer, why: errorMessage(toError(error)) }, 'peer is unreachable at its configured address')
     }
   }
 
@@ -303,7 +302,7 @@ export class Dialer {
     const { why, remedy } = target.closing ?? what
     target.closing = undefined
     if (target.connectedAt !== undefined) {
-      // the peer could be reached, so earlier failures do not count, only short connections do
+      // The peer was reachable, so only short-lived connections count towards the backoff.
       target.brief = clock.now() - target.connectedAt >= STABLE_MS ? 0 : target.brief + 1
       target.failures = target.brief
     }
@@ -318,12 +317,12 @@ export class Dialer {
       remedy,
       retryInMs: Math.round(wait)
     }
-    // an address that accepts connections and never answers must not use up the time of the others each time
+    // Rotate, so that an address that accepts and then hangs does not always use up the timeout.
     target.told = rotated(target.told)
     target.found = rotated(target.found)
     if (isDiscovered(target) && target.failures >= (target.seen ? ATTEMPTS.seen : ATTEMPTS.found)) {
       this.#remove(target)
-      log.debug(about, 'a discovered peer is given up until it is seen again')
+      log.debug(about, 'dropping a discovered peer until it is rediscovered')
       return
     }
     if (target.failures === 1) log.warn(about, 'a peer is not reachable; dialling it again')
@@ -389,7 +388,7 @@ const hostOf = remembering((address): string => {
   return endpoint === undefined ? address.toString() : hostNetwork(endpoint.ip)
 })
 
-/** Where a discovered peer has answered, or may be. */
+/** The host where a discovered peer was reached, or else its advertised hosts. */
 function hostsOf({ reachedAt, found }: Target): ReadonlySet<string> {
   return new Set((reachedAt === undefined ? found : [reachedAt]).map(hostOf))
 }

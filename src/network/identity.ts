@@ -13,8 +13,8 @@ export interface Identity {
 }
 
 /**
- * Loads the node's key from `identity.key`, or makes it at the first start. So the peer id survives restarts.
- * @throws NS_E_DATA_CORRUPT when the file is not such a key, NS_E_CONFIG at a first start among files of other programs
+ * Loads `identity.key`, creating it on first start, so that the peer id survives restarts.
+ * @throws NS_E_DATA_CORRUPT for an invalid key; NS_E_CONFIG if a first start would delete unrelated files
  */
 export async function loadIdentity(dataDir: string): Promise<Identity> {
   const file = join(dataDir, 'identity.key')
@@ -27,14 +27,14 @@ export async function loadIdentity(dataDir: string): Promise<Identity> {
   return { peerId: peerIdFromPrivateKey(privateKey).toString(), privateKey }
 }
 
-/** Folders of these names are emptied when a node starts. In one of another program they have what its user needs. */
+/** A node clears these subdirectories on start, which would destroy data in an unrelated directory. */
 const EMPTIED = new Set(['containers', 'host', 'lent', 'uploads'])
 
 async function checkNew(dataDir: string): Promise<void> {
   const other = (await readdir(dataDir).catch((): string[] => [])).find(name => EMPTIED.has(name))
   if (other === undefined) return
   throw new NightshiftError('NS_E_CONFIG', `${dataDir} is no node's folder, and a node would empty ${other} there`, {
-    remedy: 'name a folder with --data that is empty or does not exist'
+    remedy: 'pass a new or empty directory as --data'
   })
 }
 
@@ -50,7 +50,7 @@ function decode(file: string, bytes: Uint8Array): Ed25519PrivateKey {
     const key = privateKeyFromProtobuf(bytes)
     if (key.type === 'Ed25519' && isPair(key)) return key
   } catch {
-    // the error below says it
+    // Reported below.
   }
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is not an Ed25519 key`, {
     remedy:
@@ -59,7 +59,7 @@ function decode(file: string, bytes: Uint8Array): Ed25519PrivateKey {
   })
 }
 
-/** The file holds both halves of the key: with a flipped bit in one of them peers would reject every signature. */
+/** Checks that the stored public key matches the seed. After a bit flip, peers would reject every signature. */
 function isPair(key: Ed25519PrivateKey): boolean {
   return publicKeyOf(key.raw.subarray(0, 32)).equals(key.publicKey.raw)
 }

@@ -4,30 +4,30 @@ import { fromString } from 'uint8arrays/from-string'
 import { toString } from 'uint8arrays/to-string'
 import { NightshiftError } from '../model/errors.ts'
 
-/** What a machine needs to join a coordinator as one of its owner's. */
+/** What a machine needs to join a coordinator as an own worker. */
 export interface JoinCode {
   /** where the coordinator listens, most useful first */
   readonly addresses: readonly string[]
-  /** when the code ends, seconds since the epoch */
+  /** expiry, in epoch seconds */
   readonly endsAt: number
-  /** proves that somebody got this code from the coordinator */
+  /** proves that the coordinator issued the code */
   readonly secret: Uint8Array
-  /** of its private network, 32 bytes; absent where it is open to all */
+  /** 32-byte key of a private network; absent for a public one */
   readonly networkKey?: Uint8Array
 }
 
 export const JOIN_SECRET_BYTES = 16
 const NETWORK_KEY_BYTES = 32
 const CHECK_BYTES = 4
-/** The first byte says what follows. A later format takes other numbers. */
+/** Values of the leading format byte. New formats must use new values. */
 const FORMAT = { open: 1, private: 2 } as const
 const MOST_ADDRESSES = 8
-/** More than any code has. */
+/** Longer than any valid code. */
 const MOST_CHARS = 1000
 
 /**
- * A code as text that a double click marks whole: letters and digits without those that look alike. Its last bytes
- * check the others, so that a slip is told from a wrong code.
+ * Encodes as base58, which a double click selects whole and which has no lookalike characters. A trailing checksum
+ * distinguishes a typo from a wrong code.
  */
 export function writeJoinCode({ addresses, endsAt, secret, networkKey }: JoinCode): string {
   const time = Buffer.alloc(4)
@@ -46,8 +46,8 @@ export function writeJoinCode({ addresses, endsAt, secret, networkKey }: JoinCod
 }
 
 /**
- * Reads a code as a person pasted it.
- * @throws NS_E_JOIN when it is not whole
+ * Parses a pasted code, ignoring whitespace.
+ * @throws NS_E_JOIN if it is truncated or mistyped
  */
 export function readJoinCode(text: string): JoinCode {
   const bytes = bytesOf(text.replaceAll(/\s/g, ''))

@@ -22,17 +22,17 @@ const Proof = Type.String({ minLength: 43, maxLength: 43 })
 export const JOINING = {
   name: '/nightshift/join/1.0.0',
   question: Type.Object({
-    /** of the code, seconds since the epoch: the coordinator makes its secret again from that */
+    /** the code's expiry in epoch seconds, from which the coordinator derives the secret */
     endsAt: Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 }),
-    /** what the machine is called */
+    /** the joining machine's name */
     name: Type.String({ maxLength: 200 }),
     proof: Proof
   }),
   answer: Type.Union([
-    /** `name`: what the coordinator's machine is called */
+    /** `name` is the coordinator's machine name */
     Type.Object({ proof: Proof, name: Type.String({ maxLength: 200 }) }),
     Type.Object({ proof: Proof, refusal: Type.String({ maxLength: 500 }), remedy: Type.String({ maxLength: 500 }) }),
-    /** to a machine that has not proved that it knows a code */
+    /** sent when the proof is invalid */
     Type.Null()
   ]),
   questionBytes: 2048,
@@ -41,20 +41,20 @@ export const JOINING = {
   atOnce: 1
 }
 
-/** What a coordinator says to a machine that wants to join. */
+/** The coordinator's side of the join protocol. */
 export interface Joins {
-  /** the secret of the codes that end at this time */
+  /** the secret of codes with this expiry */
   readonly secretFor: (endsAt: number) => Uint8Array
-  /** what this machine is called */
+  /** this machine's name */
   readonly name: string
   /**
-   * Called for a machine that has proved that it knows a code. Resolves once it is one of the owner's.
-   * @throws NightshiftError with what the machine is told
+   * Registers a machine with a valid proof as an own worker.
+   * @throws NightshiftError, which is sent to the machine
    */
   readonly accept: (peer: string, request: { readonly endsAt: number; readonly name: string }) => Promise<void>
 }
 
-/** Proves to the peer at the other end, and to no other, that one knows the secret. It never travels itself. */
+/** Proves knowledge of the secret without sending it. Bound to both peer ids, so it cannot be replayed to others. */
 function proofOf(secret: Uint8Array, role: 'machine' | 'coordinator', from: string, to: string): string {
   return createHmac('sha256', secret).update(`nightshift/join/1 ${role} ${from} ${to}`).digest('base64url')
 }
@@ -63,7 +63,7 @@ function isSame(given: string, expected: string): boolean {
   return Buffer.byteLength(given) === expected.length && timingSafeEqual(Buffer.from(given), Buffer.from(expected))
 }
 
-/** Lets machines join that have a code of this coordinator. */
+/** Accepts machines that hold a join code from this coordinator. */
 export async function serveJoins(node: Libp2p, joins: () => Joins | undefined, log: Logger): Promise<void> {
   await answerQuestions(node, JOINING, log, async (question, { remotePeer }) => {
     const known = joins()
@@ -93,13 +93,13 @@ async function answerTo(
 /** The coordinator that a machine has joined. */
 export interface Joined {
   readonly peer: string
-  /** what its machine is called */
+  /** its machine name */
   readonly name: string
 }
 
 /**
- * Joins the coordinator that a code comes from, with the identity that this machine's worker will have.
- * @throws NS_E_JOIN when the coordinator does not take the code, with the reason; NS_E_UNREACHABLE when none answers
+ * Joins the coordinator that issued a code, using the identity of this machine's future worker.
+ * @throws NS_E_JOIN if the code is rejected; NS_E_UNREACHABLE if no coordinator responds
  */
 export async function joinCoordinator(
   code: JoinCode,
@@ -129,7 +129,7 @@ export async function joinCoordinator(
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
         remedy: 'ask for a new code, and see who else is in your network'
       })
-    // only now: somebody in between could advise joining with a code of theirs
+    // Show a refusal only after authentication: a man in the middle could suggest joining with their own code.
     if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
     return { peer, name: answer.name }
   } catch (error) {
@@ -140,7 +140,7 @@ export async function joinCoordinator(
   }
 }
 
-/** A busy coordinator may be too slow for a handshake, so this tries again, but not for long. */
+/** Retries briefly, since a busy coordinator may time out the handshake. */
 async function dialed(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal): Promise<Connection> {
   const places = addresses.map(address => multiaddr(address))
   for (const end = Date.now() + DIAL_MS; ;) {
@@ -158,8 +158,8 @@ function unreachable({ addresses, endsAt }: JoinCode, why: string, cause: unknow
   const isOver = endsAt * 1000 < Date.now()
   return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${places}: ${why}`, {
     remedy: isOver
-      ? 'this code has ended: "nightshift join --new" prints another on the machine that you want to join'
-      : 'see that Nightshift runs there ("nightshift status"), ' +
+      ? 'this code has expired: "nightshift join --new" prints another on the machine that you want to join'
+      : 'check that Nightshift runs there ("nightshift status"), ' +
         'that both machines are in one network, and that no firewall closes the port',
     cause
   })

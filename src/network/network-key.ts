@@ -11,8 +11,8 @@ const KEY_BYTES = 95
 const FORMAT = /^\/key\/swarm\/psk\/1\.0\.0\/\r?\n\/base16\/\r?\n[0-9a-f]{64}\s*$/i
 
 /**
- * Loads the key of a private network. A node without the key cannot even begin a connection.
- * @throws NS_E_CONFIG when the file is missing, readable by others, or no such key; and as `readStateFile`
+ * Loads the pre-shared key of a private network, without which a node cannot start a handshake.
+ * @throws NS_E_CONFIG if the file is missing, readable by others or invalid; and as `readStateFile`
  */
 export async function loadNetworkKey(file: string): Promise<Protector> {
   return protectorOf(await readNetworkKey(file))
@@ -22,7 +22,7 @@ function keyText(key: Uint8Array): string {
   return `/key/swarm/psk/1.0.0/\n/base16/\n${Buffer.from(key).toString('hex')}`
 }
 
-/** Writes the key of a network that this node has joined, or begins. */
+/** Stores the key of a joined or newly created network. */
 export async function writeNetworkKey(file: string, key: Uint8Array): Promise<void> {
   await replaceFile(file, keyText(key))
 }
@@ -44,7 +44,7 @@ export async function readNetworkKey(file: string): Promise<Uint8Array> {
       remedy: `let only its owner read it: chmod 600 ${file}`
     })
   }
-  // with a key of theirs, others would be in the private network, whose apps may run without isolation
+  // Check ownership: a planted key would admit others to the private network, whose apps may run unsandboxed.
   const text = size > KEY_BYTES * 2 ? '' : await readStateFile(file)
   if (!FORMAT.test(text)) {
     throw new NightshiftError('NS_E_CONFIG', `${file} is not a network key`, {
@@ -67,7 +67,7 @@ export async function createNetworkKey(file: string): Promise<void> {
     await handle.writeFile(keyText(randomBytes(32)))
     await handle.sync()
   } catch (error) {
-    // half a key would be in the way of the next try
+    // A partial file would block the next attempt.
     await removeFile(file)
     throw error
   } finally {

@@ -23,7 +23,7 @@ const FORGIVEN: ReadonlySet<FaultReason> = new Set([
   'TOO_BUSY'
 ])
 
-/** A breach of the protocol by a peer. It ends the connection to the peer, never the node. */
+/** A protocol violation. It closes the connection to the peer and never stops the node. */
 export class PeerFault extends NightshiftError {
   readonly reason: FaultReason
 
@@ -33,7 +33,7 @@ export class PeerFault extends NightshiftError {
     this.reason = reason
   }
 
-  /** Whether repeating this earns a ban. */
+  /** Whether this counts towards a ban. */
   get offence(): boolean {
     return !FORGIVEN.has(this.reason)
   }
@@ -50,19 +50,19 @@ interface BanRecord {
   bannedUntil: number
 }
 
-/** Bans peers for five minutes that broke the protocol again and again. */
+/** Bans peers for five minutes after repeated protocol violations. */
 export class Bans {
   readonly #records = new BoundedMap<string, BanRecord>(REMEMBERED_PEERS)
   readonly #clock: Clock
   readonly #isSpared: (peer: string) => boolean
 
-  /** @param isSpared for peers that the owner named: somebody in between can make them seem to break it */
+  /** @param isSpared exempts allowlisted peers, whom a man in the middle could frame */
   constructor(clock: Clock, isSpared: (peer: string) => boolean = () => false) {
     this.#clock = clock
     this.#isSpared = isSpared
   }
 
-  /** Returns true when the offence earns a ban: it is the third, each within ten minutes of the one before. */
+  /** Returns true if this triggers a ban: three offences, each within ten minutes of the last. */
   countOffence(peer: string): boolean {
     if (this.#isSpared(peer)) return false
     const now = this.#clock.now()

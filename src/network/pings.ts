@@ -14,8 +14,8 @@ const READ_AHEAD_BYTES = 1024
 export const MAX_PINGS_PER_STREAM = 100
 
 /**
- * Sends and answers libp2p's pings. The library's own service keeps all that a peer sends and does
- * not read back, and a wrong answer on a full connection ends the process.
+ * The libp2p ping protocol. The stock service buffers unread echoes without limit, and crashes the process on a wrong
+ * response over a congested connection.
  */
 export class Pings implements Ping {
   readonly [serviceCapabilities] = ['@libp2p/ping']

@@ -6,20 +6,20 @@ import type { Logger } from '../util/logger.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
 
-/** A protocol in which each stream has one question and its answer: JSON, with its length before it. */
+/** A protocol with one length-prefixed JSON request and response per stream. */
 export interface Protocol<Q extends TSchema, A extends TSchema> {
   readonly name: string
   readonly question: Q
   readonly answer: A
   readonly questionBytes: number
   readonly answerBytes: number
-  /** from the question to the end of the answer */
+  /** timeout for the whole exchange */
   readonly answerMs: number
-  /** streams that one peer may have open */
+  /** concurrent streams per peer */
   readonly atOnce: number
 }
 
-/** Answers questions of peers. A peer gets no answer where `answer` throws. */
+/** Registers a request handler. If it throws, the stream is aborted without a response. */
 export async function answerQuestions<Q extends TSchema, A extends TSchema>(
   node: Libp2p,
   { name, question, questionBytes, answerMs, atOnce }: Protocol<Q, A>,
@@ -36,7 +36,10 @@ export async function answerQuestions<Q extends TSchema, A extends TSchema>(
         await finish(stream, signal)
       } catch (error) {
         const why = toError(error)
-        log.debug({ peer: connection.remotePeer.toString(), protocol: name, why: why.message }, 'a peer got no answer')
+        log.debug(
+          { peer: connection.remotePeer.toString(), protocol: name, why: why.message },
+          'failed to respond to a peer'
+        )
         stream.abort(why)
       }
     },
@@ -44,7 +47,7 @@ export async function answerQuestions<Q extends TSchema, A extends TSchema>(
   )
 }
 
-/** Asks a peer. Rejects when it does not answer in time, or says something else than it was asked. */
+/** Sends a request. Rejects on timeout or an invalid response. */
 export async function askPeer<Q extends TSchema, A extends TSchema>(
   connection: Connection,
   { name, answer, answerBytes, answerMs, atOnce }: Protocol<Q, A>,
@@ -54,7 +57,7 @@ export async function askPeer<Q extends TSchema, A extends TSchema>(
   const signal = deadline(answerMs, parent)
   const stream = await connection.newStream(name, { signal, maxOutboundStreams: atOnce, runOnLimitedConnection: true })
   try {
-    // before the question is sent: what comes while nothing reads may be lost
+    // Attach the reader before sending, or early data may be lost.
     const reader = new StreamReader(stream, answerBytes)
     await write(stream, asJson(question), signal)
     const answered = await receive(reader, answer, answerBytes, signal)
@@ -80,14 +83,17 @@ async function receive<T extends TSchema>(
   return parseMessage(Buffer.from(bytes ?? []).toString('utf8'), schema)
 }
 
-/** Reads a question or an answer. Throws a PeerFault for anything else. */
+/**
+ * Parses and validates a request or response.
+ * @throws PeerFault
+ */
 export function parseMessage<T extends TSchema>(text: string, schema: T): Static<T> {
   let message: unknown
   try {
     message = JSON.parse(text)
   } catch {
-    // the parser's own message would quote it, and it may be secret
+    // Drop the parser's error, which would quote possibly secret input.
   }
   if (Value.Check(schema, message)) return message
-  throw new PeerFault('MESSAGE_INVALID', 'it said something else than was asked')
+  throw new PeerFault('MESSAGE_INVALID', 'the message does not match its schema')
 }

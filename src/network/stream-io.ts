@@ -7,10 +7,10 @@ import { PeerFault } from './peer-faults.ts'
 const LENGTH_PREFIX_BYTES = 5
 
 /**
- * Has the peer wait, or go on. resume() delivers buffered data before it re-opens the window, and a pause() during that
- * call would be undone: so both come a moment later.
- * @param isPaused asked at that moment
- * @param onGone told when the connection is gone, and the stream is yet to hear of it
+ * Pauses or resumes a stream in a microtask. resume() delivers buffered data before reopening the window, which would
+ * undo a pause() made during that call.
+ * @param isPaused evaluated in the microtask
+ * @param onGone called if the connection has closed before the stream noticed
  */
 export function pace(
   stream: Pick<Stream, 'readStatus' | 'pause' | 'resume'>,
@@ -23,7 +23,7 @@ export function pace(
       if (isPaused()) stream.pause()
       else stream.resume()
     } catch (error) {
-      // thrown here it would end the process
+      // Throwing here would crash the process.
       onGone(toError(error))
     }
   })
@@ -31,14 +31,14 @@ export function pace(
 
 const READERS = new WeakMap<Stream, StreamReader>()
 
-/** What has come on a stream and waits to be read, there or in its reader. */
+/** Unread bytes in a stream and its reader. */
 export function unreadBytes(stream: Stream): number {
   return stream.readBufferLength + (READERS.get(stream)?.buffered ?? 0)
 }
 
 /**
- * Reads a libp2p stream on demand, with back-pressure: above `highWaterMark` unread bytes (1 MiB by default) the peer
- * must wait until a quarter is left. Only one read at a time may wait for data.
+ * Pull-based stream reader with backpressure: pauses at `highWaterMark` (default 1 MiB) and resumes at a quarter of
+ * it. Only one read may be pending.
  */
 export class StreamReader {
   highWaterMark: number
@@ -64,12 +64,12 @@ export class StreamReader {
     return this.#queue.length
   }
 
-  /** True when nothing more will come. */
+  /** Whether the stream has ended and the buffer is empty. */
   get ended(): boolean {
     return this.#ended && this.#queue.length === 0
   }
 
-  /** Throws away all that is not read yet, here and in the stream. Nothing more comes then. */
+  /** Discards unread data and closes the read side. */
   discard(): void {
     this.#queue = new ByteQueue()
     void this.#stream.closeRead()
@@ -111,7 +111,7 @@ export class StreamReader {
 
   async #more(signal?: AbortSignal): Promise<void> {
     signal?.throwIfAborted()
-    // a read that waits needs more than is buffered, even above the high-water mark
+    // A pending read needs more data, even above the high-water mark.
     this.#setPaused(false)
     await new Promise<void>((resolve, reject) => {
       const done = (): void => {
@@ -142,7 +142,7 @@ export class StreamReader {
     return true
   }
 
-  /** The next bytes as they came, at most `max`; undefined at the end of the stream. */
+  /** Up to `max` bytes without copying; undefined at end of stream. */
   async readSome(max: number, signal?: AbortSignal): Promise<Uint8Array | undefined> {
     if (!(await this.#has(1, signal))) return undefined
     const some = this.#queue.takeSome(max)
@@ -150,7 +150,10 @@ export class StreamReader {
     return some
   }
 
-  /** Moves the next `length` bytes into a buffer. Throws a PeerFault when the stream ends before. */
+  /**
+   * Reads `length` bytes into a buffer.
+   * @throws PeerFault on a premature end
+   */
   async readInto(target: Uint8Array, length: number, signal?: AbortSignal, onProgress?: () => void): Promise<void> {
     let done = 0
     while (done < length) {
@@ -161,7 +164,10 @@ export class StreamReader {
     }
   }
 
-  /** Exactly `length` bytes in one piece. Throws a PeerFault when the stream ends before. */
+  /**
+   * Reads exactly `length` contiguous bytes.
+   * @throws PeerFault on a premature end
+   */
   async readExactly(length: number, signal?: AbortSignal): Promise<Uint8Array> {
     if (!(await this.#has(length, signal))) throw truncated(length, this.#queue.length)
     const bytes = this.#queue.take(length)
@@ -170,15 +176,15 @@ export class StreamReader {
   }
 
   /**
-   * One message with a varint length before it; undefined at a clean end. Throws a PeerFault for a length over `max`
-   * before it reads any of the message.
+   * Reads a varint-length-prefixed message; undefined at a clean end.
+   * @throws PeerFault, before reading the body, if the length exceeds `max`
    */
   async readMessage(max: number, signal?: AbortSignal): Promise<Uint8Array | undefined> {
     const length = await this.nextLength(max, signal)
     return length === undefined ? undefined : await this.readExactly(length, signal)
   }
 
-  /** The same, but only its length is taken: the message is here then, and still counts as unread. */
+  /** Waits for a whole message but consumes only its prefix, so the body still counts as unread. */
   async nextLength(max: number, signal?: AbortSignal): Promise<number | undefined> {
     for (let at = 0; ; at++) {
       if (!(await this.#has(at + 1, signal))) {
@@ -203,7 +209,7 @@ function truncated(wanted: number, had: number): PeerFault {
   return new PeerFault('FRAME_TRUNCATED', `the stream ended after ${had} of ${wanted} bytes`)
 }
 
-/** Writes and waits for room when the peer is behind. */
+/** Writes, honouring backpressure. */
 export async function write(stream: Stream, data: Uint8Array | Uint8ArrayList, signal?: AbortSignal): Promise<void> {
   try {
     if (!stream.send(data)) await drained(stream, signal)
@@ -212,13 +218,13 @@ export async function write(stream: Stream, data: Uint8Array | Uint8ArrayList, s
   }
 }
 
-/** Ends a stream on which all was said. What the peer still sends would wait here for as long as it likes. */
+/** Closes both directions, so that further data from the peer is not buffered indefinitely. */
 export async function finish(stream: Stream, signal: AbortSignal): Promise<void> {
   await stream.close({ signal })
   await stream.closeRead({ signal })
 }
 
-/** Aborts when a stream is gone. Nothing reads it while its peer has to wait, and those that wait take memory. */
+/** Aborts when the stream closes. A throttled handler is not reading, and would otherwise linger in memory. */
 export function untilClosed(stream: Stream, why: string): AbortSignal {
   const closed = new AbortController()
   const onClose = (): void => closed.abort(new Error(why))
@@ -227,7 +233,7 @@ export function untilClosed(stream: Stream, why: string): AbortSignal {
   return closed.signal
 }
 
-/** A message with its varint length before it, and raw bytes after it when given. */
+/** Adds a varint length prefix and an optional raw payload. */
 export function framed(message: Uint8Array, payload?: Uint8Array): Uint8ArrayList {
   const list = new Uint8ArrayList(varint.encode(message.length), message)
   if (payload !== undefined && payload.length > 0) list.append(payload)
@@ -248,7 +254,7 @@ export async function drained(stream: Stream, signal?: AbortSignal): Promise<voi
       stream.removeEventListener('close', onClose)
       signal?.removeEventListener('abort', onAbort)
     }
-    // after the event libp2p sends the rest in a microtask, and may find no room again
+    // libp2p flushes in a microtask after the event, and may hit backpressure again.
     const onDrain = (): void => queueMicrotask(check)
     const check = (): void => {
       if (stream.writableNeedsDrain) return

@@ -30,12 +30,12 @@ import { watchSeenAt } from './reach/seen-at.ts'
 import { Traffic } from './libp2p/traffic.ts'
 import { boundUnread } from './limits/unread-bytes.ts'
 
-/** Workers that a coordinator has dealings with may send four times as much: a lease is had for the asking. */
+/** Known workers get four times the rate, but no exemption: anyone can obtain a lease. */
 const KNOWN_STRANGENESS = 1 / 4
 
-/** How a node reaches others and is reached, beyond the addresses it is told to dial. */
+/** Discovery and NAT traversal options. */
 export interface ReachOptions {
-  /** further addresses to tell peers, such as a forwarded port */
+  /** extra addresses to advertise, such as a forwarded port */
   readonly announce?: readonly string[]
   /** serve as a relay for nodes that cannot be dialled; default false */
   readonly serveRelay?: boolean
@@ -48,7 +48,7 @@ export interface ReachOptions {
 }
 
 export interface TransportOptions extends ReachOptions {
-  /** folder of `identity.key` */
+  /** directory of `identity.key` */
   readonly dataDir: string
   /** multiaddrs to listen on; none for a node that only dials */
   readonly listen: readonly string[]
@@ -59,7 +59,7 @@ export interface TransportOptions extends ReachOptions {
   /** `local` lifts the limits per address, for many nodes on one machine */
   readonly profile: Profile
   readonly role: 'coordinator' | 'worker'
-  /** what to tell a peer about this node; called for every control stream */
+  /** builds the Hello for each control stream */
   readonly hello: () => Hello
   /** content served to peers */
   readonly blobs: BlobStore
@@ -67,30 +67,28 @@ export interface TransportOptions extends ReachOptions {
   readonly log: Logger
   /** the system's clock by default */
   readonly clock?: Clock
-  /** whether this node has dealings with a peer, so that strangers must not take its place; default: with none */
+  /** whether this node has worked with a peer, so that untrusted peers cannot evict it; default none */
   readonly isKnown?: (peer: string) => boolean
-  /** whether the owner named a peer, which then always finds a place; default: none */
+  /** whether a peer is allowlisted, and so always gets a connection slot; default none */
   readonly isNamed?: (peer: string) => boolean
-  /** whether the owner's quota is used up: a relay then connects only peers that the owner named; default: never */
+  /** whether the traffic quota is exhausted, which limits relaying to allowlisted peers; default never */
   readonly hasNoTrafficLeft?: () => boolean
-  /** whether the node takes no events for now, as on a full disk; default: never */
+  /** whether event processing is stalled, as on a full disk; default never */
   readonly isHeldUp?: () => boolean
-  /** which content a peer may fetch; what it may not is refused alike, stored here or not */
+  /** which blobs a peer may fetch; a denial does not reveal whether the blob exists */
   readonly authorize: Authorize
-  /** how machines join this coordinator with a code; undefined while it starts. Default: they cannot */
+  /** handles join codes, and returns undefined during startup; default: joining is disabled */
   readonly joins?: () => Joins | undefined
-  /** what the apps of jobs are given in secret; default: nothing */
+  /** looks up job secrets; default none */
   readonly secretsFor?: SecretsFor
   /** runs the command jobs of own coordinators; default: the protocol is not offered */
   readonly commands?: CommandServer
 }
 
 /**
- * Joins the network. The first event comes after the caller has had its turn with the returned transport, the last one
- * before `close` is called.
- *
- * @throws NS_E_DATA_CORRUPT when the identity is damaged, NS_E_CONFIG when an address is wrong or taken, or this Node
- * is not fit for strangers
+ * Joins the network. Events start on the event loop turn after this resolves, and stop when `close` is called.
+ * @throws NS_E_DATA_CORRUPT for a damaged identity; NS_E_CONFIG for an invalid or busy address, or a Node version that
+ * is unsafe on a public network
  */
 export async function openTransport(options: TransportOptions): Promise<Transport> {
   const { log, role, events, isKnown = () => false, isNamed = () => false } = options
@@ -105,7 +103,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
-  // the relay in a named address can be a stranger's: it is kept, and has the bounds of one
+  // A relay in a configured address stays connected but is limited as an untrusted peer.
   const onTheWay = new Set(peers.map(relayOf).filter(relay => !peers.some(address => peerOf(address) === relay)))
   const isNamedOrTold = (peer: string): boolean => isNamed(peer) || (dialer.isTold(peer) && !onTheWay.has(peer))
   const bans = new Bans(clock, (peer): boolean => isNamed(peer) || dialer.isTold(peer))
@@ -131,7 +129,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     onDiscovered: options.mdns
       ? peer => {
           if (role !== 'worker') return
-          // the local network names its own addresses, so they may be dialled
+          // Addresses announced on the LAN may be dialled.
           for (const address of peer.multiaddrs.slice(0, 8)) policy.allowAnnounced(address)
           dialer.addDiscovered(peer)
         }
@@ -156,7 +154,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   let frames = 0
   const newLimits = () => ({ rates: new HostRates(STRANGERS_RATE), turns: new Limiter(1) })
   const [ofKnown, ofStrangers] = [newLimits(), newLimits()]
-  // behind a relay or a proxy all have one address, and a new connection goes on with what an old one there owes
+  // Separate limits: peers behind a relay or proxy share an address, and new connections inherit its debt.
   const limitsOf = (peer: string) => (isKnown(peer) || dialer.isTold(peer) ? ofKnown : ofStrangers)
   const ready = Promise.withResolvers<void>()
   const control = new ControlStreams({
@@ -166,7 +164,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       sign: nodeSigner(identity.peerId, identity.privateKey.raw).sign,
       hello: () => ({ ...options.hello(), sentAt: Date.now() }),
       clock,
-      // coordinators pay with money that they make: to have paid gives none a right to a worker's time
+      // Coordinators mint their own currency, so having paid earns them no higher rate.
       strangeness: peer =>
         local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_STRANGENESS : 1,
       ratesOf: peer => limitsOf(peer).rates,
@@ -192,7 +190,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         const { remoteAddr } = session.connection
         const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
         events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
-        // last, as the peer is down before this returns
+        // Last, because this reports the peer as down synchronously.
         if (hello.role === role && dialer.forget(peer)) control.close(peer)
       },
       onDown: (session, why) => {
@@ -265,7 +263,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     await close()
     throw error
   }
-  // a relay on the way is named too: a stranger could pass the connection to it on, and let nothing through
+  // Treat intermediate relays as configured too, or an attacker could proxy and blackhole that connection.
   dialer.start(withRelays(peers))
   reach.start()
   forwarding?.start()

@@ -106,7 +106,7 @@ export function refFromWire({ sha256, size }: Pick<Ref, 'sha256' | 'size'>): Blo
   return { sha256: hex(sha256), size }
 }
 
-/** What a peer says, in one line: reports print it between their own. */
+/** Flattens a peer's reason to one line, so that it cannot inject lines into reports. */
 export function reasonFromWire(wire: WireReason | undefined): Reason {
   const { code, text } = failureFromWire(wire)
   return { code, text: inOneLine(text) }
@@ -116,7 +116,7 @@ export function inOneLine(text: string): string {
   return text.replaceAll(/[\n-\r\u2028\u2029]/g, ' ')
 }
 
-/** Why a task failed, with the lines of its app. The code may be one that only a later version knows, but no text. */
+/** A task failure with multi-line text. The code may come from a later version, but is sanitized. */
 export function failureFromWire(wire: WireReason | undefined): Reason {
   const code = wire?.code.replaceAll(/[^A-Z0-9_]/g, '?') ?? 'CANCELLED'
   return reason(code as ReasonCode, wire?.text ?? 'gave no reason')

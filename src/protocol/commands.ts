@@ -57,9 +57,9 @@ export interface BlobPart {
 export type SchedulingMessage =
   | { readonly type: 'grant' | 'revoke'; readonly slot: number }
   | { readonly type: 'run'; readonly assignment: Assignment }
-  /** give back those that have not started */
+  /** return those that have not started */
   | { readonly type: 'recall'; readonly seqs: readonly number[] }
-  /** end it and give it back */
+  /** kill the command and return it */
   | { readonly type: 'cancel'; readonly seq: number }
 
 export type CoordinatorJobMessage =

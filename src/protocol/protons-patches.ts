@@ -16,15 +16,15 @@ import {
   RevealRequest
 } from './control.ts'
 
-// Of a bigint from 2^31 to 2^32 the library writes one byte, and leaves in the other four what was in memory before.
-// One ByteChip is such an amount. As 32 bits it has the same encoding, and is written whole.
+// For a bigint in [2^31, 2^32), such as one ByteChip, protons writes one byte and leaves four uninitialized. uint32
+// has the same encoding and works.
 const WRITERS = Object.getPrototypeOf(writer()) as { uint64: (this: Writer, value: bigint) => Writer }
 const { uint64 } = WRITERS
 WRITERS.uint64 = function (value) {
   return value >> 32n === 0n ? this.uint32(Number(value)) : uint64.call(this, value)
 }
 
-/** For each of these the generated code first makes empty arrays of bytes, which takes microseconds. */
+/** Submessages whose decoders allocate empty byte arrays, at microseconds each. */
 const WITH_BYTES = [
   Attested,
   Commit,
@@ -39,7 +39,7 @@ const WITH_BYTES = [
   Reveal,
   RevealRequest
 ]
-/** A valid one has a hash or a signature. */
+/** A valid submessage contains at least a hash or signature. */
 const PART_BYTES = 32
 const FREE_PARTS = 256
 
@@ -54,8 +54,8 @@ for (const part of WITH_BYTES) {
 }
 
 /**
- * Makes what decodes the messages of one frame. That throws when they have more costly parts than valid ones of this
- * size can: a hundred thousand empty ones take most of a second, and a host can send that on each of its connections.
+ * Creates the decoder for one frame. It throws on more expensive submessages than a valid frame of this size can hold:
+ * 100,000 empty ones cost almost a second, on each of a host's connections.
  */
 export function frameDecoder(frameBytes: number): (message: Uint8Array) => Message {
   let left = FREE_PARTS + frameBytes / PART_BYTES
@@ -71,7 +71,7 @@ export function frameDecoder(frameBytes: number): (message: Uint8Array) => Messa
       return found
     }
     const readText = from.string.bind(from)
-    // a list may have empty texts, such as the GPUs of a user's app: they are no parts, and need no bytes made
+    // Empty strings are legitimate, for example in an app's GPU list, so they skip the charge and the allocation.
     const string = (): string => {
       if (message[from.pos] !== 0) return readText()
       from.pos++

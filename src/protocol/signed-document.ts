@@ -4,10 +4,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Signer } from '../model/services.ts'
 import { format1Alternative, format1Text } from './format-1-signatures.ts'
 
-/**
- * What a signature is about. The kind is part of what is signed, so that the signature of one document never passes for
- * that of another.
- */
+/** Signed along with the content for domain separation. */
 type DocumentKind =
   | 'attestation'
   | 'checkpoint'
@@ -18,12 +15,12 @@ type DocumentKind =
   | 'payment-ack'
   | 'worker-receipt'
 
-/** A text, or a value that is signed as its canonical text. */
+/** A string, or a value signed as canonical JSON. */
 type Content = string | object
 
 /**
- * The one JSON text of a value, whatever the order of its fields (RFC 8785).
- * @throws NS_E_PROTOCOL when it has none, as with a string that is not Unicode
+ * Canonical JSON (RFC 8785).
+ * @throws NS_E_PROTOCOL if there is none, as for a lone surrogate
  */
 export function canonicalText(value: object): string {
   try {
@@ -38,10 +35,7 @@ export function signDocument(kind: DocumentKind, content: Content, signer: Signe
   return Buffer.from(signer.sign(signedBytes(kind, content))).toString('hex')
 }
 
-/**
- * True when `peer` signed exactly this. Needs nothing but the peer's id, which contains its key. A document without
- * canonical text cannot have been signed.
- */
+/** Verifies a signature with the key embedded in the peer id. False for content with no canonical form. */
 export function isSignedBy(
   peer: string,
   kind: DocumentKind,

@@ -34,10 +34,10 @@ export function nodeSigner(self: string, seed: Uint8Array): Signer {
   return { self, sign: bytes => new Uint8Array(sign(null, bytes, key)), verify: peerVerifier() }
 }
 
-/** Peers whose keys one verifier remembers. */
+/** Size of a verifier's key cache. */
 const KNOWN_KEYS = 1024
 
-/** Checks signatures with the keys in peer ids. It remembers them, because making a key costs as much as using it. */
+/** Verifies signatures with the keys in peer ids. Caches them, since importing costs as much as verifying. */
 export function peerVerifier(): Signer['verify'] {
   const keys = new BoundedMap<string, KeyObject>(KNOWN_KEYS)
   return (peer, bytes, signature) => {

@@ -4,21 +4,20 @@ import type { Variables } from '../model/task.ts'
 import type { ChannelToWorker } from './commands.ts'
 import type { Hello, Message } from './control.ts'
 
-/** The messages of one turn of a peer. Those of a stranger come a few at a time. */
+/** The messages of one frame. An untrusted peer's frame is delivered in batches. */
 export interface ReceivedFrame {
   readonly peer: string
-  /** ignore those without a known body: they are of a later version */
+  /** ignore unknown bodies, which come from later versions */
   readonly messages: readonly Message[]
-  /** the size of a stranger's frame, with its last messages */
+  /** the size of an untrusted frame, given with its last batch */
   readonly bytes?: number
 }
 
 export interface TransportEvents {
   /**
-   * A control stream to this peer is ready. Called again after every reconnect.
-   * @param network names the host network of a peer that came over the internet; at a coordinator that takes
-   * strangers, of any peer on another machine
-   * @param shared names an address that many peers may have, where nothing more is known, see `SHARED_ADDRESS`
+   * The control stream is ready. Called again after every reconnect.
+   * @param network the host network of an internet peer; on a public coordinator, of any remote peer
+   * @param shared otherwise, an address that many peers may share; see `SHARED_ADDRESS`
    */
   onPeerUp: (peer: string, hello: Hello, network: string | undefined, shared: string | undefined) => void
   onPeerDown: (peer: string, why: string) => void
@@ -26,22 +25,22 @@ export interface TransportEvents {
   onFrame: (frame: ReceivedFrame) => void | Promise<void>
 }
 
-/** Before the address of a relay, or one from inside: behind a proxy, all peers seem to have one. */
+/** Prefix for relay and private addresses, which many peers may share. */
 export const SHARED_ADDRESS = 'shared '
 
-/** The introduction of a connected peer. */
+/** Details from a connected peer's Hello. */
 export interface PeerIntroduction {
   readonly peer: string
   readonly role: string
   /** program and version, e.g. `nightshift/0.1.0` */
   readonly agent: string
-  /** how far its clock is ahead of ours; absent for peers that do not tell the time */
+  /** clock skew relative to ours; absent if the peer sends no timestamp */
   readonly clockAheadMs?: number
 }
 
 /** A peer that this node should be connected to, but is not. */
 export interface UnreachedPeer {
-  /** the next one to try first */
+  /** in dial order */
   readonly addresses: readonly string[]
   readonly peer?: string
   /** first failure since the last connection, milliseconds since the epoch */
@@ -55,9 +54,9 @@ export interface UnreachedPeer {
 export interface Transport {
   /** this node's peer id, stable across restarts */
   readonly self: string
-  /** all addresses at which others can reach this node, with its peer id; `isSure`: none that only peers have named */
+  /** this node's addresses with its peer id; `isSure` omits those only observed by peers */
   readonly addresses: (which?: { readonly isSure: boolean }) => readonly string[]
-  /** the public IPv4 addresses at which its peers say that they see it, the most named first; any may be a lie */
+  /** public IPv4 addresses observed by peers, most reported first; any may be forged */
   readonly seenAt: () => readonly string[]
   /** whether others can dial it */
   readonly reachability: () => Reachability
@@ -74,8 +73,8 @@ export interface Transport {
    */
   send: (peer: string, message: Message) => boolean
   /**
-   * The same for a message that is in no hurry: a long one waits while the line is busy, and others pass it. Resolves
-   * once it is queued, or with false when the signal aborts while it has to wait.
+   * Low-priority `send`: a large message waits while the queue is busy and may be overtaken. Resolves once queued, or
+   * with false if the signal aborts first.
    */
   sendBehind: (peer: string, message: Message, signal: AbortSignal) => Promise<boolean>
   /**
@@ -84,7 +83,7 @@ export interface Transport {
    */
   fetch: (peer: string, ref: BlobRef, into: Pick<BlobStore, 'has' | 'put'>, signal: AbortSignal) => Promise<void>
   /**
-   * Asks a coordinator for the secrets that the app of a leased job is given.
+   * Fetches a leased job's secrets from its coordinator.
    * @throws NS_E_UNAUTHORIZED, NS_E_UNREACHABLE
    */
   secrets: (peer: string, jobId: string, signal: AbortSignal) => Promise<Variables>

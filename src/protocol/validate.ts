@@ -38,7 +38,7 @@ const CORES = 65_536
 /** two of them fit in a frame */
 const RECEIPT_BYTES = 96 * 1024
 const SLOTS = 65_536
-/** of differences between bids */
+/** maximum relative margin between bids */
 const PER_MILLE = 1_000_000
 
 type Checks = { readonly [K in keyof Message]-?: (body: NonNullable<Message[K]>) => void }
@@ -124,8 +124,8 @@ const CHECKS: Checks = {
 }
 
 /**
- * Checks every bound of a decoded message. Messages of an unknown kind pass, because their receiver ignores them.
- * @throws NS_E_PROTOCOL naming the field and the figures compared
+ * Checks every bound of a decoded message. Unknown kinds pass, because receivers ignore them.
+ * @throws NS_E_PROTOCOL with the field, its value and the limit
  */
 export function validateMessage(message: Message): void {
   for (const kind of Object.keys(message) as (keyof Message)[]) {
@@ -143,7 +143,7 @@ function draw(value: Draw): void {
   for (const place of value.drawn) whole('draw.drawn', place, value.lots.length - 1)
 }
 
-/** Checks its form only. */
+/** Checks structure only, not signatures. */
 function evidence(field: string, value: Evidence): void {
   jobId(`${field}.jobId`, value.jobId)
   whole(`${field}.chunk`, value.chunk, LIMITS.chunksPerJob - 1)
@@ -164,7 +164,7 @@ function attested(field: string, value: Attested | undefined): void {
   bytes(`${field}.signature`, signature, 64)
 }
 
-/** Checks its form only. */
+/** Checks structure only, not signatures. */
 function receipt(field: string, value: Receipt | undefined): void {
   const { body, signature, countersignature } = required(field, value)
   if (body.length === 0 || body.length > RECEIPT_BYTES)
@@ -252,13 +252,13 @@ function reveal(value: Reveal): void {
   attempt('reveal.attempt', value.attempt)
   bytes('reveal.resultHash', value.resultHash, 32)
   bytes('reveal.nonce', value.nonce, 32)
-  // files beside a list would stay in memory for as long as their sender holds that list back
+  // Entries sent alongside a file list would stay in memory for as long as the sender withholds the list.
   count('reveal.files', value.files, value.fileList === undefined ? LIMITS.resultFiles : 0)
   for (const file of value.files) {
     text('reveal.files.path', file.path, PATH_CHARS)
     ref('reveal.files.content', file.content)
   }
-  // these are stored at once, and do not count against the room of their host
+  // Inline content is stored immediately and bypasses the host's quota.
   const carried = value.files.map(({ content }) => content?.inline.length ?? 0).filter(size => size > 0)
   const carriedBytes = carried.reduce((sum, size) => sum + size, 0)
   if (carried.length > LIMITS.inlineFiles || carriedBytes > LIMITS.inlineBytes)
@@ -318,22 +318,22 @@ function bytes(field: string, value: Uint8Array, length: number): void {
   if (value.length !== length) refuse(field, `has ${value.length} bytes instead of ${length}`)
 }
 
-/** A whole number from 0 to `max`; the largest that a number holds exactly by default. */
+/** Requires a safe integer from 0 to `max`. */
 function whole(field: string, value: number, max: number = Number.MAX_SAFE_INTEGER): void {
   if (!Number.isSafeInteger(value) || value < 0 || value > max)
-    refuse(field, `is ${value}, allowed are whole numbers from 0 to ${max}`)
+    refuse(field, `is ${value}, expected an integer from 0 to ${max}`)
 }
 
 function fraction(field: string, value: number, max: number): void {
-  if (!(value >= 0 && value <= max)) refuse(field, `is ${value}, allowed is 0 to ${max}`)
+  if (!(value >= 0 && value <= max)) refuse(field, `is ${value}, expected 0 to ${max}`)
 }
 
 function amount(field: string, value: bigint): void {
-  if (value < 0n || value > MOST_UNITS) refuse(field, `is ${value}, allowed is 0 to ${MOST_UNITS}`)
+  if (value < 0n || value > MOST_UNITS) refuse(field, `is ${value}, expected 0 to ${MOST_UNITS}`)
 }
 
 function jobId(field: string, value: string): void {
-  if (!JOB_ID_PATTERN.test(value)) refuse(field, `is ${JSON.stringify(value.slice(0, 40))}, which is no job id`)
+  if (!JOB_ID_PATTERN.test(value)) refuse(field, `is ${JSON.stringify(value.slice(0, 40))}, which is not a job id`)
 }
 
 function attempt(field: string, value: Attempt | undefined): void {

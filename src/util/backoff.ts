@@ -1,13 +1,11 @@
 export interface Backoff {
-  /** the first wait, milliseconds, before jitter */
+  /** initial delay, before jitter */
   readonly firstMs: number
   readonly mostMs: number
 }
 
 /**
- * Milliseconds to wait before the next try after `failures` failures in a row. The wait doubles with each of them, and
- * jitter of up to a half either way keeps nodes that failed together from trying again together.
- *
+ * Exponential backoff in milliseconds, with ±50% jitter to avoid a thundering herd.
  * @param random in 0..1; 0.5 adds no jitter
  */
 export function backoff({ firstMs, mostMs }: Backoff, failures: number, random: number): number {

@@ -1,4 +1,4 @@
-/** A map that forgets: when it holds more than `most` entries, the one that was set longest ago goes. */
+/** A map that evicts the least recently set entry when over capacity. */
 export class BoundedMap<K, V> extends Map<K, V> {
   readonly #most: number
 

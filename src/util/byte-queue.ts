@@ -1,16 +1,16 @@
 import type { Uint8ArrayList } from 'uint8arraylist'
 
-/** Shorter pieces are copied together: by themselves they take a hundred times their size. */
+/** Smaller buffers are coalesced, since their overhead can be 100 times their size. */
 const SHORT_BYTES = 256
 const BLOCK_BYTES = 4096
 
-/** Bytes in order of arrival, kept in the pieces they came in: taking from the front never moves the rest. */
+/** A FIFO of byte buffers. Consuming from the front never moves the remaining data. */
 export class ByteQueue {
   #pieces: (Uint8Array | undefined)[] = []
   #first = 0
   #offset = 0
   #length = 0
-  /** short pieces, one after the other, and how many bytes of it are taken */
+  /** the current block for coalescing small buffers */
   #block = new Uint8Array(0)
   #blockUsed = 0
 
@@ -56,7 +56,7 @@ export class ByteQueue {
     }
   }
 
-  /** The first bytes as they came, without a copy: at least one unless empty, at most `max`. */
+  /** Takes up to `max` bytes without copying; at least one unless empty. */
   takeSome(max: number): Uint8Array {
     const piece = this.#pieces[this.#first]
     if (piece === undefined) return new Uint8Array(0)
@@ -68,7 +68,7 @@ export class ByteQueue {
     return taken
   }
 
-  /** Exactly `length` bytes in one piece, copied only when they came in several; the queue must be that long. */
+  /** Takes exactly `length` contiguous bytes, copying only if they span buffers. */
   take(length: number): Uint8Array {
     if (length > this.#length) throw new RangeError(`${length} bytes of ${this.#length}`)
     const piece = this.#pieces[this.#first]
@@ -96,7 +96,7 @@ export class ByteQueue {
 
   #dropFirst(): void {
     this.#offset = 0
-    // what was taken counts in no limit, and one byte that stays would keep megabytes of it
+    // Release consumed buffers now, or one remaining byte could pin megabytes of unaccounted memory.
     this.#pieces[this.#first++] = undefined
     if (this.#first < 64 && this.#first < this.#pieces.length) return
     this.#pieces = this.#pieces.slice(this.#first)
@@ -104,10 +104,7 @@ export class ByteQueue {
   }
 }
 
-/**
- * All bytes of a stream in one piece.
- * @param tooLong makes the error that is thrown as soon as there are more than `most`
- */
+/** Reads a stream into one buffer. Throws `tooLong()` as soon as it exceeds `most`. */
 export async function gather(data: AsyncIterable<Uint8Array>, most: number, tooLong: () => Error): Promise<Buffer> {
   const queue = new ByteQueue()
   for await (const piece of data) {

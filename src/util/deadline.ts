@@ -1,19 +1,17 @@
 import { setMaxListeners } from 'node:events'
 
-/** Longest time a timer takes; with more it fires at once. */
+/** Longer delays overflow and fire immediately. */
 const LONGEST_MS = 2 ** 31 - 1
 
 /**
- * A signal that aborts after `ms`, with a `TimeoutError`, or as soon as one of the given signals does.
- *
- * `AbortSignal.any([…, AbortSignal.timeout(ms)])` does not do: on Node 20 the timeout may be collected as garbage, and
- * then never fires.
+ * A signal that aborts with a `TimeoutError` after `ms`, or when a parent does. Avoids `AbortSignal.any` with
+ * `AbortSignal.timeout`, which Node 20 may garbage-collect before it fires.
  */
 export function deadline(ms: number, ...parents: readonly AbortSignal[]): AbortSignal {
   return new Watchdog(ms, timeoutError, ...parents).signal
 }
 
-/** Aborts when no progress was made for a while, or when one of the given signals does. */
+/** An inactivity timeout that also aborts when a parent signal does. */
 export class Watchdog {
   readonly #controller = new AbortController()
   readonly #parents: readonly AbortSignal[]
@@ -21,8 +19,8 @@ export class Watchdog {
   readonly #timer: NodeJS.Timeout
 
   /**
-   * @param ms longest time without progress
-   * @param why the error to abort with after that time
+   * @param ms maximum time without progress
+   * @param why creates the timeout error
    */
   constructor(ms: number, why: () => Error, ...parents: readonly AbortSignal[]) {
     this.#parents = parents
@@ -37,12 +35,12 @@ export class Watchdog {
     return this.#controller.signal
   }
 
-  /** The time starts again. */
+  /** Restarts the timeout. */
   readonly progress = (): void => {
     this.#timer.refresh()
   }
 
-  /** Ends the watch; the signal will not abort any more. */
+  /** Cancels the watchdog without aborting its signal. */
   readonly close = (): void => {
     clearTimeout(this.#timer)
     for (const parent of this.#parents) parent.removeEventListener('abort', this.#onParent)
@@ -57,9 +55,8 @@ export class Watchdog {
 }
 
 /**
- * Node warns of more than ten listeners; a signal that stops a whole node has one for each open deadline or transfer.
- *
- * Zero would mean the same, but with it Node 20 takes the signal for none, and `fetch` refuses it.
+ * Disables the listener leak warning: a node's shutdown signal has one listener per deadline or transfer. Uses
+ * Infinity because `fetch` on Node 20 rejects a signal whose limit is 0.
  */
 export function expectManyListeners(...signals: readonly AbortSignal[]): void {
   setMaxListeners(Infinity, ...signals)

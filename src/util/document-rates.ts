@@ -3,15 +3,15 @@ import { Limiter } from '../limits/limiter.ts'
 import { RateLimiter } from '../limits/rate.ts'
 import { LIMITS } from '../model/limits.ts'
 
-/** Of one host, bytes. A megabyte of the worst JSON takes a quarter of a second; honest documents have kilobytes. */
+/** Bytes per host. A megabyte of worst-case JSON takes 250 ms to parse; honest documents are kilobytes. */
 const RATE = LIMITS.documentByteRate
-/** What it takes to fetch and store a document, however short it is. */
+/** Fixed charge for fetching and storing a document. */
 const EACH_BYTES = 2048
 
-/** Keeps the documents that each host has a node parse to a rate: nothing else runs meanwhile, and it pays nothing. */
+/** Rate-limits document parsing per host, since it blocks the event loop and is free for the sender. */
 export class DocumentRates {
   readonly #hosts = new RateLimiter(RATE)
-  /** a bucket forgives a long debt, so all who waited for that would go on together */
+  /** Serializes waiters: bucket debt is capped, so they would otherwise all resume together. */
   readonly #turns = new Limiter(1)
 
   /**

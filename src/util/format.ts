@@ -1,4 +1,4 @@
-/** The texts that apply; a condition makes the others `false`. */
+/** Drops the `false` entries from a list of conditional strings. */
 export function present(...texts: readonly (string | false)[]): string[] {
   return texts.filter(text => text !== false)
 }
@@ -17,12 +17,12 @@ function inTwoUnits(smalls: number, large: string, small: string): string {
   return `${Math.floor(smalls / 60)} ${large}${smalls % 60 === 0 ? '' : ` ${smalls % 60} ${small}`}`
 }
 
-/** For times of single chunks, where parts of a second count. */
+/** Like `formatDuration`, with fractions below 10 s. */
 export function formatShortDuration(ms: number): string {
   return ms < 10_000 ? `${Math.round(ms / 10) / 100} s` : formatDuration(ms)
 }
 
-/** A point in time in the local time zone, as people say it: "21:00" today, "Mon 21:00" this week, "17 Dec 2026". */
+/** Compact local time: "21:00" today, "Mon 21:00" this week, otherwise "17 Dec 2026". */
 export function formatTime(at: number, now = Date.now()): string {
   const [date, today] = [new Date(at), new Date(now)]
   const isNear = Math.abs(at - now) < 6 * DAY_S * 1000
@@ -32,12 +32,12 @@ export function formatTime(at: number, now = Date.now()): string {
   return `${date.toLocaleDateString('en-GB', { weekday: 'short' })} ${clock}`
 }
 
-/** A time as the API writes it; `none` where there is none. */
+/** Formats an API timestamp, or returns `none` for null. */
 export function timeText(time: string | null, none = ''): string {
   return time === null ? none : formatTime(Date.parse(time))
 }
 
-/** The same to the second, for the ledger and logs: 2026-12-17 09:30:00. */
+/** Local time to the second, for the ledger and logs: 2026-12-17 09:30:00. */
 export function exactTime(at: number): string {
   return new Date(at).toLocaleString('sv')
 }
@@ -54,7 +54,7 @@ export function formatBytes(count: number): string {
   return `${value.toFixed(1)} ${units[unit] ?? ''}`
 }
 
-/** ByteChips as people read them, like 0.0028 instead of 0.002777778. JSON and the ledger have exact amounts. */
+/** Rounds ByteChips for display, e.g. 0.002777778 to 0.0028. JSON and the ledger keep exact amounts. */
 export function roundedAmount(amount: string): string {
   const value = Number(amount)
   const digits = Math.abs(value) < 1 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 2 }

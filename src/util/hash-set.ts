@@ -1,26 +1,26 @@
 import { randomFillSync, randomInt } from 'node:crypto'
 
-/** Digits of a hash that a number holds. */
+/** Hex digits that fit exactly in a double. */
 const DIGITS = 13
-/** Such pieces in a hash. */
+/** Disjoint fingerprints per hash. */
 const PIECES = 4
-/** A table that grows is copied, so there are many small ones. */
+/** Sharded so that each resize copies little. */
 const TABLES = 256
 const FIRST_SLOTS = 16
-/** Values of a quarter of such a number. */
+/** Range of a 13-bit quarter of a fingerprint. */
 const QUARTER = 2 ** DIGITS
-/** Strangers make hashes up for lists of files: a few thousand that want one place would stop a node for minutes. */
+/** Prevents hash flooding: file lists are untrusted, and a few thousand collisions would stall a node for minutes. */
 const SECRET = randomFillSync(new Uint32Array(4 * QUARTER))
 
 /**
- * A set of SHA-256 hashes in hex, for very many: a set of texts takes ten times the memory, and ends at 16 million. Of
- * each only some digits are kept. So it may have, once in many millions, a hash that was never added.
+ * A compact set of hex SHA-256 hashes; `Set<string>` takes ten times the memory and holds at most 16 million. Stores
+ * 52-bit fingerprints, so about one lookup in many millions is a false positive.
  */
 export class HashSet {
-  /** slots of each, 0 for a free one */
+  /** open-addressing tables; 0 marks a free slot */
   readonly #tables: Float64Array[] = Array.from({ length: TABLES }, () => new Float64Array(FIRST_SLOTS))
   readonly #sizes = new Uint32Array(TABLES)
-  /** where those digits begin. Not the same in each set: a file can be made to have those of one that stays for good */
+  /** Fingerprint offset. Random per set, since a file can be crafted to collide with a permanent one. */
   readonly #from = DIGITS * randomInt(PIECES)
 
   add(sha256: string): void {
@@ -49,7 +49,7 @@ function placeOf(sha256: string, from: number): readonly [number: number, table:
   return [number, mixed(number) % TABLES]
 }
 
-/** 32 bits that cannot be told from the number: simple tabulation, which suits such tables (Pătraşcu, Thorup 2012). */
+/** Keyed 32-bit simple tabulation hash, which suits linear probing (Pătraşcu and Thorup, 2012). */
 function mixed(number: number): number {
   let bits = 0
   for (let at = 0, rest = number; at < SECRET.length; at += QUARTER, rest = Math.floor(rest / QUARTER))
@@ -57,7 +57,7 @@ function mixed(number: number): number {
   return bits >>> 0
 }
 
-/** Where a number is, or belongs. Half of the slots are free. */
+/** Linear probing; the load factor stays below 0.5. */
 function slotOf(table: Float64Array, number: number): number {
   let slot = Math.floor(mixed(number) / TABLES) % table.length
   while (table[slot] !== 0 && table[slot] !== number) slot = (slot + 1) % table.length

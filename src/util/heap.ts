@@ -1,4 +1,4 @@
 import { getHeapStatistics } from 'node:v8'
 
-/** Node ends a process whose objects and texts take more, bytes. It follows from the memory of the machine. */
+/** The V8 heap limit, derived from the machine's memory. Exceeding it kills the process. */
 export const HEAP_BYTES = getHeapStatistics().heap_size_limit

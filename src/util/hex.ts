@@ -2,7 +2,6 @@ export function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
 }
 
-/** The bytes that a hex text stands for. */
 export function fromHex(text: string): Uint8Array<ArrayBuffer> {
   return new Uint8Array(Buffer.from(text, 'hex'))
 }

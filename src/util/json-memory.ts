@@ -1,7 +1,7 @@
-/** V8 gives longer names of one length the same hash: thousands of them keep `JSON.parse` busy for seconds. */
+/** V8 hashes longer keys by length alone, so thousands of them stall `JSON.parse` for seconds. */
 export const MOST_NAME_LENGTH = 16_000
 
-/** Most levels of lists and objects in the JSON of a user. Thousands can be read, but not be written again. */
+/** Maximum nesting of user JSON. Thousands of levels can be parsed but not stringified again. */
 export const MOST_LEVELS = 100
 
 export function isTooDeep(value: unknown, levels = MOST_LEVELS): boolean {
@@ -9,28 +9,28 @@ export function isTooDeep(value: unknown, levels = MOST_LEVELS): boolean {
   return levels === 0 || Object.values(value).some(inner => isTooDeep(inner, levels - 1))
 }
 
-/** What an object or a list takes at least, and what any other value does, bytes. */
+/** Minimum heap size of an object or array, and of any other value. */
 const [HOLDER_BYTES, VALUE_BYTES] = [64, 24]
-/** V8 describes each new row of names, and has a table for many names or for numbers: so much for a name, bytes. */
+/** Heap cost per key, in a new hidden class or a dictionary-mode table. */
 const NAME_BYTES = 150
-/** Objects that follow each other in a list share that description up to so many names. */
+/** Consecutive array elements share a hidden class up to this many keys. */
 const SHARED_NAMES = 16
 
 /**
- * Bytes that parsed JSON takes in memory, roughly. The length of its text alone says too little: a list of empty
- * objects takes twenty times as much, and so do names that are all different.
+ * Estimates the heap size of parsed JSON. Text length is not enough: empty objects or all-distinct keys take 20 times
+ * as much.
  */
 export function memoryOf(value: unknown): number {
   return Math.max(JSON.stringify(value).length, bytesOfParts(value))
 }
 
 /**
- * The same JSON in a form that `memoryOf` is true of, for what stays in memory. V8 has room for each time that a name
- * was written, and in the copy of an object for all numbers below a name like "3000".
+ * Normalizes a long-lived value so that `memoryOf` is accurate. V8 reserves space for duplicate keys and, in a copied
+ * object, for all indexes below a key like "3000".
  */
 export const compacted = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T
 
-/** @param before what stands before it in its list */
+/** @param before the previous array element */
 function bytesOfParts(value: unknown, before?: unknown): number {
   if (typeof value === 'string') return VALUE_BYTES + bytesOfText(value)
   if (typeof value !== 'object' || value === null) return VALUE_BYTES
@@ -50,5 +50,5 @@ function areShared(names: readonly string[], before: unknown): boolean {
   return others.length === names.length && names.every((name, i) => name === others[i])
 }
 
-/** One character beyond Latin-1 makes each take two. */
+/** One character outside Latin-1 makes the whole string two bytes per character. */
 const bytesOfText = (text: string): number => text.length * (/[\u0100-\uffff]/.test(text) ? 2 : 1)

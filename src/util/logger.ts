@@ -10,15 +10,16 @@ interface LogMethod {
   (message: string, ...args: unknown[]): void
 }
 
-/** Characters of a log. It is often a file beside the database, and others can cause its lines at will. */
+/** Rate limit in characters. The log often shares a disk with the database, and peers can trigger lines at will. */
 const CHARS = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const
 
 const LEFT_OUT = 'lines were left out, because there were too many'
 
 /**
- * Writes JSON lines to stderr, because stdout is for results. Lines beyond a rate are only counted, but for debugging.
- * @param level one of pino's, or `silent`
- * @param write gets the lines instead
+ * Logs JSON lines to stderr; stdout is for results. Except at debug level, lines over the rate limit are dropped and
+ * counted.
+ * @param level a pino level, or `silent`
+ * @param write replaces stderr
  */
 export function createLogger(
   level: string,
@@ -45,12 +46,12 @@ export function createLogger(
 const openStderr = () => pino.destination({ dest: 2, sync: true })
 let stderr = openStderr()
 
-/** What strangers say is in the lines, and somebody may watch them at a terminal. */
+/** Escapes control characters, since lines contain untrusted text and may reach a terminal. */
 function writeToStderr(line: string): void {
   try {
     stderr.write(withoutControls(line))
   } catch {
-    // as on a full disk. The line is left out: the old stream would keep it, and all that follow, in memory
+    // For example, a full disk. Drop the line and reopen, or the stream would buffer all further lines.
     stderr = openStderr()
   }
 }
@@ -58,7 +59,7 @@ function writeToStderr(line: string): void {
 const PER_SECOND = 10
 const BURST = 1000
 
-/** A log for what peers can cause as often as they like: lines beyond a rate are only counted. */
+/** A logger for events that peers can trigger at will. Lines over the rate limit are dropped and counted. */
 export class NoteLog {
   readonly #log: Logger
   readonly #rate = new TokenBucket(PER_SECOND, BURST, Date.now())

@@ -39,7 +39,7 @@ export function machineRootIn(root: string): string {
 export function claimMachineRootIn(root: string): void {
   mkdirSync(root, { recursive: true, mode: 0o700 })
   const isShared = isSharedRoot(root)
-  // this tells the file server too, for which the directory is local
+  // This also marks the directory as shared for the file server, where it looks local.
   if (isShared) mkdirSync(join(root, HOSTS), { recursive: true, mode: 0o700 })
   try {
     if (machineRootIn(root) === root && readText(join(root, CLAIM)) !== safeHostname())

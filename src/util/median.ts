@@ -4,20 +4,20 @@ import { countsOf } from './counts.ts'
 export class Median {
   /** oldest first */
   readonly #values: number[]
-  /** the source of each, where it is known */
+  /** the source of each value, if known */
   readonly #sources: (string | undefined)[]
-  /** the most values that it keeps */
+  /** window size */
   readonly #size: number
   #cached: number | undefined
 
-  /** @param values is kept up to date */
+  /** @param values updated in place */
   constructor(size = 31, values: number[] = []) {
     this.#size = size
     this.#values = values
     this.#sources = values.map(() => undefined)
   }
 
-  /** @param source all have as many places: those that are quick do not decide alone what is usual */
+  /** @param source sources share the window equally, so that fast ones cannot dominate it */
   add(value: number, source?: string): void {
     if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#most(source)))
     this.#values.push(value)
@@ -25,7 +25,7 @@ export class Median {
     this.#cached = undefined
   }
 
-  /** The source with most values, once `next` has one more. */
+  /** The source with the most values, counting one more for `next`. */
   #most(next: string | undefined): string | undefined {
     const counts = countsOf([...this.#sources, next])
     const countOf = (source: string | undefined): number => counts.get(source) ?? 0
@@ -55,8 +55,8 @@ export class Median {
   }
 
   /**
-   * The value that this share of the last ones does not exceed; 0 while there is none. Three sources or more weigh the
-   * same: one must not fill the places that the others leave empty, and so decide alone.
+   * The given quantile, or 0 if empty. With three or more sources each has equal weight, so that none dominates by
+   * filling unused slots.
    */
   quantile(share: number): number {
     const counts = countsOf(this.#sources)

@@ -27,7 +27,7 @@ export class MerkleTree {
     this.#subtrees.push(node)
   }
 
-  /** 32 bytes; without leaves the hash of nothing. */
+  /** 32 bytes; the hash of the empty string for an empty tree. */
   root(): Buffer {
     const [smallest, ...larger] = [...this.#subtrees].reverse()
     if (smallest === undefined) return createHash('sha256').digest()
@@ -35,7 +35,7 @@ export class MerkleTree {
   }
 }
 
-// leaves and inner nodes are hashed differently, so that neither passes for the other
+// Domain separation between leaves and inner nodes prevents second-preimage attacks.
 function leafHash(leaf: Uint8Array | string): Buffer {
   return createHash('sha256').update('\0').update(leaf).digest()
 }

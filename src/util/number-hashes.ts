@@ -1,17 +1,17 @@
-// Before March 2026 V8 took a text of digits for its own hash (CVE-2026-21717). Others can then choose texts that all
-// want one place in a table: two megabytes of JSON keep a process busy for minutes, and so does a list of file names.
+// Before March 2026, V8 hashed integer-like strings to their value (CVE-2026-21717). That allows hash flooding: 2 MB
+// of JSON or a list of file names can stall a process for minutes.
 
 export const NUMBER_HASHES = {
-  hole: `Node ${process.versions.node} lets any stranger stop a node for minutes with one message (CVE-2026-21717)`,
-  remedy: 'install the latest Node of its series: 20.20.2, 22.22.2 and 24.14.1 are the first without that hole'
+  hole: `Node ${process.versions.node} lets any peer stall a node for minutes with one message (CVE-2026-21717)`,
+  remedy: 'install the latest Node of its series: 20.20.2, 22.22.2 and 24.14.1 are the first with the fix'
 } as const
 
 const TEXTS = 2000
-/** More than a set of so many has places. */
+/** Larger than the set's bucket count, so that multiples collide. */
 const STEP = 4096
-/** It is about a hundred times with the hole. */
+/** A vulnerable version is about 100 times slower. */
 const SLOWER = 10
-/** A busy machine can hold up any single one. */
+/** Take the best of several runs, in case the machine is busy. */
 const TRIES = 5
 
 /** The first fixed release of each series. */

@@ -4,7 +4,7 @@ import { claimMachineRootIn, isSharedRoot, machineRootIn } from './machine-root.
 
 const paths = envPaths('nightshift', { suffix: '' })
 
-/** An empty variable would name the current folder, which may be a stranger's. */
+/** Ignores an empty variable, which would mean the possibly untrusted working directory. */
 function movedTo(variable: string): string | undefined {
   return process.env[variable] === '' ? undefined : process.env[variable]
 }
@@ -18,7 +18,7 @@ export function machineRoot(): string {
   return dataRoot() === paths.data ? machineRootIn(paths.data) : dataRoot()
 }
 
-/** To be called before a node is created in its default folder. */
+/** Call before creating a node in its default directory. */
 export function claimMachineRoot(): void {
   if (dataRoot() === paths.data) claimMachineRootIn(paths.data)
 }
@@ -29,12 +29,12 @@ export function homeSharing(): 'none' | 'first' | 'later' {
   return machineRoot() === paths.data ? 'first' : 'later'
 }
 
-/** Default folder for the data of a node, which it must not lose. */
+/** Default directory for a node's durable data. */
 export function dataFolder(role: 'coordinator' | 'worker'): string {
   return join(machineRoot(), role)
 }
 
-/** Where commands of the same user put files that a coordinator shall read in place of an upload. */
+/** Where the same user's commands place files for a coordinator to read instead of uploading them. */
 export function lentFolder(dataDir: string): string {
   return join(dataDir, 'lent')
 }
@@ -44,52 +44,52 @@ export function commandScratch(dataDir: string): string {
   return join(dataDir, 'commands')
 }
 
-/** Default folder of the local cluster that `nightshift cluster up` starts. */
+/** Default directory of `nightshift cluster up`. */
 export function clusterFolder(): string {
   return movedTo('NIGHTSHIFT_CLUSTER') ?? join(machineRootIn(paths.data), 'cluster')
 }
 
-/** What `nightshift cluster up` notes in the folder of a cluster. */
+/** The state file of `nightshift cluster up`. */
 export function clusterFile(dir: string): string {
   return join(dir, 'cluster.json')
 }
 
-/** Is in the folder of a cluster whose nodes may run apps without isolation. */
+/** Marker file of a cluster whose nodes may run apps without isolation. */
 export function unisolatedMark(dir: string): string {
   return join(dir, 'not-isolated')
 }
 
-/** Data folder of one worker of several that share a process. `index` counts from 0. */
+/** Data directory of one worker in a worker pool. `index` is zero-based. */
 export function crewMemberFolder(dataDir: string, index: number): string {
   return join(dataDir, `worker-${index + 1}`)
 }
 
-/** The folder for clusters that last no longer than one command. */
+/** Directory for temporary clusters that last for one command. */
 export function throwAwayClusters(): string {
   return join(dataRoot(), 'throw-away')
 }
 
-/** For optional parts of built-in engines; all nodes of this user share them. */
+/** Optional dependencies of built-in engines, shared by this user's nodes. */
 export function enginePartsFolder(): string {
   return join(dataRoot(), 'engine-parts')
 }
 
-/** Where "nightshift map" remembers what it has done, so that it can go on. */
+/** Where `nightshift map` keeps its journals for resuming. */
 export function mapRecords(): string {
   return join(dataRoot(), 'map')
 }
 
-/** For what this user told the command, such as where to log in. */
+/** User configuration, such as logins. */
 export function configFolder(): string {
   return movedTo('NIGHTSHIFT_CONFIG') ?? paths.config
 }
 
-/** Where all nodes and commands of this user keep keys and data, unless told otherwise. */
+/** Default directories for this user's keys and data. */
 export function privateFolders(): readonly string[] {
   return [dataRoot(), configFolder()]
 }
 
-/** All folders of this user's nodes and commands, by the variables that tell another process of them. */
+/** Environment variables that give a child process the same directories. */
 export function foldersByVariable(): Readonly<Record<string, string>> {
   return {
     NIGHTSHIFT_DATA: resolve(dataRoot()),
@@ -100,8 +100,8 @@ export function foldersByVariable(): Readonly<Record<string, string>> {
 }
 
 /**
- * For files that can be made again at any time; all nodes of this user share it. Programs that start in "/" get its
- * paths, where a relative "tmp/cache" would be a folder that another user can make.
+ * The cache shared by this user's nodes. Absolute, because children start in "/", where a relative "tmp/cache" could
+ * be squatted.
  */
 export function cacheFolder(): string {
   return resolve(movedTo('NIGHTSHIFT_CACHE') ?? paths.cache)

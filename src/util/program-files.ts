@@ -3,31 +3,27 @@ import { existsSync, readFileSync, realpathSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-/**
- * The folder of this program, with its package.json. The build joins source files, so that no path may depend on where
- * one of them lies.
- */
+/** The package root. The build bundles sources, so paths must not depend on a module's location. */
 export const PROGRAM_FOLDER = folderWithPackage(fileURLToPath(import.meta.url))
 
-/** Of this program. */
 export const VERSION = (JSON.parse(readFileSync(join(PROGRAM_FOLDER, 'package.json'), 'utf8')) as { version: string })
   .version
 
-/** A built program that runs as a process of its own, also when this file runs from its source. */
+/** Path of a bundled entry point, even when running from source. */
 export function builtProgram(name: string): string {
   return join(PROGRAM_FOLDER, 'dist', name)
 }
 
 const texts = new Map<string, Buffer>()
 
-/** The text of a built program. It stays in memory, so that a node has it when an upgrade has replaced the file. */
+/** The source of a bundled entry point, cached so that a running node is unaffected by an upgrade. */
 export function heldProgram(name: string): Buffer {
   const text = texts.get(name) ?? readFileSync(builtProgram(name))
   texts.set(name, text)
   return text
 }
 
-/** Starts a held program as a process that talks by messages only. The caller listens for its errors. */
+/** Spawns a cached program with only an IPC channel. The caller must handle its errors. */
 export function startHeldProgram(
   name: string,
   nodeOptions: readonly string[],
@@ -36,15 +32,15 @@ export function startHeldProgram(
 ): ChildProcess {
   const text = heldProgram(name)
   const child = spawn(process.execPath, [...nodeOptions, '--input-type=module', '-', ...args], {
-    // other folders may be gone, and then no thread starts
+    // Any other directory may be deleted, which keeps worker threads from starting.
     cwd: sep,
-    // Ctrl-C is for the node
+    // Only the parent handles Ctrl-C.
     detached: true,
     env: {},
     serialization,
     stdio: ['pipe', 'ignore', 'ignore', 'ipc']
   })
-  // where the text cannot be sent the process has ended, which says why
+  // A write error means that the child exited, which is reported separately.
   child.stdin?.on('error', () => undefined).end(text)
   return child
 }

@@ -1,14 +1,13 @@
 import type { ErrorObject } from 'ajv'
 
 const MAX_ERRORS = 20
-/** Errors that are looked at: strangers can send any number, and each is compared with the others. */
+/** Errors examined. Untrusted input can produce any number, and processing is quadratic. */
 const MAX_READ = 200
 const MAX_VALUE = 100
 
 /**
- * Everything that is wrong with a value, in words: "config.partitioner is missing; input: expected an object, got
- * text".
- * @param errors of a validator with the options `allErrors` and `verbose`
+ * Formats validation errors: "config.partitioner is missing; input: expected an object, got text".
+ * @param errors from a validator with `allErrors` and `verbose`
  */
 export function describeErrors(errors: readonly ErrorObject[] | null | undefined): string {
   const lines = [...new Set(causes((errors ?? []).slice(0, MAX_READ)).map(describe))]
@@ -23,8 +22,8 @@ export function wrongField(errors: readonly ErrorObject[] | null | undefined): s
 }
 
 /**
- * A choice between several forms reports what is wrong with each of them. Kept is what is wrong with the form that was
- * meant, which is the one whose type fits; without one, only that none fits.
+ * A union reports errors for every branch. Keeps those of the one branch whose type matches, or else only the union's
+ * own error.
  */
 function causes(errors: readonly ErrorObject[]): ErrorObject[] {
   const dropped = new Set<ErrorObject>()
@@ -58,7 +57,7 @@ function describe(error: ErrorObject): string {
   return `${field === '' ? '' : `${field}: `}${requirement(error)}${got}`
 }
 
-/** `/source/0/path` as people write it: `source[0].path`. */
+/** Converts `/source/0/path` to `source[0].path`. */
 function fieldOf({ instancePath, params }: ErrorObject): string {
   const missing: unknown = params['missingProperty'] ?? params['additionalProperty'] ?? params['unevaluatedProperty']
   const steps = instancePath.split('/').slice(1)
@@ -77,7 +76,7 @@ const TYPES: Readonly<Record<string, string>> = {
   null: 'null'
 }
 
-/** What a value must be, by the keyword of the schema that it breaks. */
+/** Describes the violated schema keyword. */
 function requirement({ keyword, params, schema, parentSchema, message }: ErrorObject): string {
   const limit = String(params['limit'])
   switch (keyword) {
@@ -121,7 +120,7 @@ function requirement({ keyword, params, schema, parentSchema, message }: ErrorOb
   }
 }
 
-/** The values or forms among which a schema lets choose. */
+/** Describes the alternatives of an enum or union. */
 function formsOf(keyword: string, schema: unknown): readonly string[] {
   if (keyword === 'const') return [JSON.stringify(schema)]
   return (schema as readonly unknown[]).map(form => {
@@ -156,7 +155,7 @@ function valueText({ keyword, data }: ErrorObject): string {
   return keyword === 'type' && typeof data === 'string' ? `the text ${short}` : short
 }
 
-/** The field that was probably meant by one that does not exist. */
+/** Suggests the closest known field for an unknown one. */
 function suggestion({ parentSchema, params }: ErrorObject): string {
   const given = String(params['additionalProperty'] ?? params['unevaluatedProperty'])
   const known = Object.keys((parentSchema as { properties?: object }).properties ?? {})
@@ -168,9 +167,9 @@ function suggestion({ parentSchema, params }: ErrorObject): string {
   return known.length === 0 || known.length > 20 ? '' : ` (there is ${known.join(', ')})`
 }
 
-/** How many letters must be put in, taken out or replaced to make one word of the other. */
+/** Levenshtein distance. */
 function editsBetween(a: string, b: string): number {
-  // a name that is so much longer is no misspelling
+  // Too different in length to be a typo.
   if (Math.abs(a.length - b.length) > 10) return Infinity
   let row = Array.from({ length: b.length + 1 }, (_, j) => j)
   for (let i = 1; i <= a.length; i++) {

@@ -1,17 +1,14 @@
 import { WaitingLine } from './waiting-line.ts'
 
-/**
- * One load that several wait for. One that gives up stops only its own waiting; the load ends when none waits any
- * more.
- */
+/** A single-flight load. Each waiter can abort independently; the load is cancelled when none remain. */
 export class SharedLoad<T> {
   readonly #abort = new AbortController()
   readonly #loading: Promise<T>
-  /** a race would keep something of each who has left until the load ends, which a stranger can put off for good */
+  /** `Promise.race` would leak each aborted waiter until the load ends, which a peer can delay indefinitely. */
   readonly #line = new WaitingLine()
   #waiting = 0
   #isDone = false
-  /** resolves when nothing is loaded any more, whatever came of it */
+  /** resolves when the load settles */
   readonly ended: Promise<void>
 
   constructor(load: (signal: AbortSignal) => Promise<T>) {
@@ -25,7 +22,7 @@ export class SharedLoad<T> {
     )
   }
 
-  /** True once all tasks have stopped waiting: this load brings no result. */
+  /** Whether the load was cancelled because all waiters left. */
   get abandoned(): boolean {
     return this.#abort.signal.aborted
   }

@@ -1,17 +1,14 @@
-/**
- * The same JSON for a terminal: the control characters that JSON leaves as they are, and that terminals obey, are
- * written as numbers.
- */
+/** Escapes DEL and C1 control characters, which JSON leaves raw and terminals interpret. */
 export function withoutControls(json: string): string {
   return json.replace(/[\u007f-\u009f]/g, character => `\\u00${character.charCodeAt(0).toString(16)}`)
 }
 
 const LEVELS: Readonly<Record<number, string>> = { 40: 'warning: ', 50: 'error: ', 60: 'error: ' }
-/** What every line has, or what its text says already. */
+/** Fields that are on every line or redundant with the message. */
 const UNSHOWN = new Set(['level', 'time', 'msg', 'role', 'code'])
 const MOST_CHARS = 300
 
-/** A line of a node's log as people read it: time, sentence, and what it is about. Any other line stays as it is. */
+/** Formats a JSON log line as time, message and fields. Other lines are unchanged. */
 export function logLineText(line: string): string {
   if (!line.startsWith('{')) return line
   let entry: Record<string, unknown>
@@ -27,7 +24,7 @@ export function logLineText(line: string): string {
     .map(([name, value]) => `${name} ${valueText(value)}`)
   const clock = new Date(time).toLocaleTimeString('sv')
   const text = `${clock} ${LEVELS[Number(level)] ?? ''}${msg}${about.length === 0 ? '' : ` (${about.join(', ')})`}`
-  // commands show the last error of a log with its remedy, and strangers choose some of these words
+  // Prevent line injection: commands display a log's last error and remedy, and some text is untrusted.
   return text.replaceAll(/[\n\u2028\u2029]/g, ' ')
 }
 

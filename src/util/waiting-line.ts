@@ -1,6 +1,4 @@
-/**
- * Callers that wait for something scarce. Each time some of it is given back, they try again in the order they came.
- */
+/** A condition variable: on each notification, waiters retry in FIFO order. */
 export class WaitingLine {
   readonly #waiting = new Set<() => void>()
 
@@ -25,7 +23,7 @@ export class WaitingLine {
     })
   }
 
-  /** To be called whenever something was given back. */
+  /** Call whenever the resource is released. */
   next(): void {
     for (const tryAgain of [...this.#waiting]) tryAgain()
   }

@@ -7,13 +7,12 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { validateMessage } from '../../protocol/validate.ts'
 import { PeerFault } from '../peer-faults.ts'
 
-/** Room for one message in a frame, bytes. */
+/** Maximum size of one message in a frame. */
 const MESSAGE_BYTES = LIMITS.frameBytes - 128
 
 /**
- * Encodes a message after the same checks its receiver makes.
- *
- * @throws NS_E_PROTOCOL when the receiver would reject it, NS_E_TOO_LARGE when it does not fit into a frame
+ * Validates a message as its receiver will, then encodes it.
+ * @throws NS_E_PROTOCOL if invalid, NS_E_TOO_LARGE if it exceeds a frame
  */
 export function encodeMessage(message: Message): Uint8Array<ArrayBuffer> {
   validateMessage(message)
@@ -29,24 +28,23 @@ export function encodeMessage(message: Message): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * Opens a frame of a peer: decodes it and checks every message. Who sent it is known from the connection, which is
- * encrypted with the peer's key. What others may have to believe too, such as a receipt, has a signature of its own.
- *
- * @throws PeerFault; nothing of the frame may be used then
+ * Decodes a frame and validates every message. The connection authenticates the sender; anything a third party must
+ * verify, such as a receipt, carries its own signature.
+ * @throws PeerFault, in which case the whole frame must be discarded
  */
 export function openFrame(bytes: Uint8Array, from: string): ReceivedFrame {
   const frame = decoded(() => Frame.decode(bytes, { limits: { messages: LIMITS.frameMessages } }))
   const decode = frameDecoder(bytes.length)
-  // copies, so that a message that is kept does not keep its whole frame in memory
+  // Copy, so that a retained message does not pin the whole frame.
   const messages = frame.messages.map(message => decoded(() => decode(new Uint8Array(message))))
   for (const message of messages) check(message)
-  if (weightOf(messages) > MOST_WEIGHT) throw new PeerFault('MISBEHAVED', 'the peer greets or pays too often at once')
+  if (weightOf(messages) > MOST_WEIGHT) throw new PeerFault('MISBEHAVED', 'too many expensive messages in one frame')
   return { peer: from, messages }
 }
 
 /**
- * Messages for which keys are used, a name is made plain, or all that waits for a peer is looked through, counted as so
- * many others: a stranger could keep a node busy with them.
+ * Extra rate-limit cost of expensive messages: those that need cryptography, name sanitizing or a scan of the peer's
+ * pending state. An ordinary message costs 1.
  */
 const WEIGHTS = {
   hello: 1000,
@@ -60,7 +58,7 @@ const WEIGHTS = {
   receiptAck: 10,
   offer: 15
 } as const
-/** The same for each result that a peer asks to see: it is signed. */
+/** Cost per requested reveal, which must be signed. */
 const REVEAL_WEIGHT = 4
 const MOST_WEIGHT = 40_000
 
@@ -68,7 +66,7 @@ export function weightOf(messages: readonly Message[]): number {
   let weight = messages.length
   for (const message of messages) {
     weight += REVEAL_WEIGHT * (message.revealRequest?.attempts.length ?? 0)
-    // each is looked up, and named in the answer when it is not known
+    // Each attempt is looked up, and echoed in the response if unknown.
     for (const named of [message.heartbeat?.live, message.resume?.live, message.heartbeatAck?.unknown])
       weight += named?.length ?? 0
     for (const kind of Object.keys(message)) weight += (WEIGHTS as Readonly<Record<string, number>>)[kind] ?? 0

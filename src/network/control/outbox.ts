@@ -9,9 +9,9 @@ import { drained, framed, toError } from '../stream-io.ts'
 const FRAME_TARGET_BYTES = 200 * 1024
 const MESSAGE_OVERHEAD_BYTES = 6
 const STALL_MS = 60_000
-/** What a message that waits takes beside its bytes. An answer to a heartbeat has six. */
+/** Heap overhead per queued message. It dominates for small ones: a heartbeat ack is 6 bytes. */
 const MESSAGE_MEMORY_BYTES = 256
-/** While so much waits to be sent, a long message that is in no hurry stays outside. */
+/** Large low-priority messages wait while this much is queued. */
 const BUSY_BYTES = 64 * 1024
 const SHORT_MESSAGE_BYTES = 1024
 
@@ -19,19 +19,19 @@ interface OutboxInit {
   readonly stream: Stream
   readonly countFrame: () => void
   readonly signal: AbortSignal
-  /** told what the messages take that wait, bytes, until the signal aborts */
+  /** reports the queue's memory use until the signal aborts */
   readonly onMemory: (bytes: number) => void
   /** Called once, when the stream can no longer be written. */
   readonly onError: (error: Error) => void
 }
 
-/** Unsent messages of one control stream. Those of one turn of the event loop share frames; their number is bounded. */
+/** The bounded send queue of a control stream. Messages from one event loop turn are batched into frames. */
 export class Outbox {
   readonly #init: OutboxInit
   readonly #behind = new WaitingLine()
   #waiting: Uint8Array<ArrayBuffer>[] = []
   #bytes = 0
-  /** of what waits, and of all that is being sent: that stays until the last of it has left */
+  /** includes the batch in flight, which is retained until fully sent */
   #memoryBytes = 0
   #flushing = false
   #next: NodeJS.Immediate | undefined
@@ -41,7 +41,7 @@ export class Outbox {
     init.signal.addEventListener('abort', () => this.#behind.next(), { once: true })
   }
 
-  /** Queues a message for the frame of this turn; false when the queue is full or the stream has ended. */
+  /** Queues a message; false if the queue is full or the stream has closed. */
   push(message: Uint8Array<ArrayBuffer>): boolean {
     const size = message.length + MESSAGE_OVERHEAD_BYTES
     if (this.#init.signal.aborted || this.#bytes + size > LIMITS.controlQueueBytes) return false
@@ -52,7 +52,7 @@ export class Outbox {
     return true
   }
 
-  /** Queues a message once it holds no others up; false as well when `signal` aborts before. */
+  /** Queues a low-priority message once it would not delay others; also false if `signal` aborts first. */
   async pushBehind(message: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<boolean> {
     const push = (): boolean | undefined =>
       message.length <= SHORT_MESSAGE_BYTES || this.#bytes < BUSY_BYTES || this.#init.signal.aborted
@@ -66,7 +66,7 @@ export class Outbox {
     if (!this.#init.signal.aborted) this.#init.onMemory(bytes)
   }
 
-  /** Sends queued messages now instead of at the end of this turn, in which the stream may end. */
+  /** Flushes without waiting for the end of the turn, by which time the stream may be closed. */
   flushNow(): void {
     if (this.#next === undefined) return
     clearImmediate(this.#next)

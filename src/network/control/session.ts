@@ -16,17 +16,17 @@ import { framed, StreamReader, toError, untilClosed } from '../stream-io.ts'
 import { firstReleaseMismatch, firstReleaseRefusal, isFirstReleaseHello, versionMismatch } from './versions.ts'
 
 const HELLO_DEADLINE_MS = 10_000
-/** How long a node that was dialled waits for the peer's Hello before it sends its own. */
+/** How long the listener waits for the dialler's Hello before sending its own. */
 const DIALLER_FIRST_MS = 2000
 const PART_DEADLINE_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
-/** The frame with a Hello. It is decoded before the peer can be told to wait. */
+/** Size limit of the Hello frame, which is decoded before the peer can be throttled. */
 const HELLO_BYTES = 2 * 1024
-/** Of a stranger, see `#handOn`. */
+/** Batch size for untrusted peers; see `#handOn`. */
 const MESSAGES_AT_ONCE = 32
-/** Longer frames of strangers take turns, see `#turnFor`. */
+/** Larger frames from untrusted peers need a permit; see `#turnFor`. */
 const SHORT_FRAME_BYTES = 16 * 1024
-/** So long what a stranger has sent is still handed on after its stream has ended. */
+/** How long an untrusted peer's messages are still delivered after its stream closes. */
 const LAST_WORDS_MS = 2_000
 
 export interface SessionContext {
@@ -34,22 +34,22 @@ export interface SessionContext {
   readonly sign: Signer['sign']
   readonly hello: () => Hello
   readonly clock: Clock
-  /** the part of what a peer sends that counts against the strangers of its host, however many keys it has there */
+  /** the fraction of a peer's traffic charged to its host's untrusted rate limit, which all its keys share */
   readonly strangeness: (peer: string) => number
-  /** the rates of hosts that a peer counts in, see `STRANGERS_RATE` */
+  /** the per-host rate limits that apply to a peer; see `STRANGERS_RATE` */
   readonly ratesOf: (peer: string) => HostRates
-  /** what waits to be sent to all strangers */
+  /** send queue memory of all untrusted peers */
   readonly backlogs: Backlogs
-  /** the turns of sites that a peer takes part in, to have a long frame decoded */
+  /** the per-subnet permits for decoding a peer's large frames */
   readonly turnsOf: (peer: string) => Limiter
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
 
 interface SessionEvents {
-  /** The peer has said Hello, and may have to wait for its turn. */
+  /** The peer's Hello has arrived; it may still be throttled. */
   readonly onHello: (session: ControlSession) => void
-  /** Both have said Hello. Returns false when this stream is not taken, as where another to the peer is kept. */
+  /** Hellos are exchanged. Return false to reject the stream, for example as a duplicate. */
   readonly onUp: (session: ControlSession) => boolean
   /** The next frame is read once this resolves. */
   readonly onFrame: (frame: ReceivedFrame) => Promise<void>
@@ -59,21 +59,21 @@ interface SessionEvents {
 export class ControlSession {
   readonly peer: string
   readonly connection: Connection
-  /** when the last frame of the peer came, milliseconds since the epoch */
+  /** when the last frame arrived, in epoch milliseconds */
   heardAt: number
-  /** set when the two nodes have no use for each other: the stream is not opened again */
+  /** the nodes do not need each other, so the stream is not reopened */
   useless = false
   readonly #stream: Stream
   readonly #context: SessionContext
   readonly #reader: StreamReader
   readonly #stop = new AbortController()
   readonly #outbox: Outbox
-  /** of what strangers at the peer's address may send */
+  /** this session's share of its host's untrusted rate limit */
   readonly #asStranger: Share
   #hello: Hello | undefined
   #closedAt: number | undefined
 
-  /** Begins to buffer what the peer sends; call `run` next. */
+  /** Starts buffering input; call `run` next. */
   constructor(stream: Stream, connection: Connection, context: SessionContext) {
     this.peer = connection.remotePeer.toString()
     this.connection = connection
@@ -114,18 +114,18 @@ export class ControlSession {
     return this.#outbox.push(encodeMessage(message))
   }
 
-  /** The same, once the message holds no others up. */
+  /** Low-priority `send`: waits until the message would not delay others. */
   async sendBehind(message: Message, signal: AbortSignal): Promise<boolean> {
     return await this.#outbox.pushBehind(encodeMessage(message), signal)
   }
 
-  /** Makes `run` end, with this as the reason. */
+  /** Stops `run` with the given reason. */
   end(why: Error): void {
     this.#stop.abort(why)
     this.#context.backlogs.set(this, 0)
   }
 
-  /** Serves the stream until it ends. Returns why it ended: a PeerFault when the peer is to blame. Never rejects. */
+  /** Serves the stream and returns why it closed: a PeerFault if the peer is at fault. Never rejects. */
   async run(events: SessionEvents): Promise<Error> {
     try {
       await this.#converse(events)
@@ -152,7 +152,7 @@ export class ControlSession {
     events.onHello(this)
     const throttle = this.#throttle()
     const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
-    // before all else: a peer could open one stream after the other, and be greeted on each
+    // Throttle first, or a peer could trigger unlimited session setups by reopening the stream.
     await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
     if (!events.onUp(this)) return
     if (first.messages.length > 1) await this.#handOn(first, events)
@@ -165,8 +165,8 @@ export class ControlSession {
   }
 
   /**
-   * Hands the next frame on, and returns its weight; undefined at the end of the stream. This is no part of the loop: a
-   * function that waits keeps all its variables, and so the last frame for as long as the peer is silent.
+   * Delivers the next frame and returns its weight, or undefined at end of stream. Not inlined in the loop, where the
+   * suspended function would retain the last frame while the peer is idle.
    */
   async #nextFrame(events: SessionEvents, closed: AbortSignal): Promise<number | undefined> {
     const length = await this.#reader.nextLength(LIMITS.frameBytes, this.#stop.signal)
@@ -187,9 +187,9 @@ export class ControlSession {
   }
 
   /**
-   * A decoded frame can take twelve times its size. So of the strangers of a site one long frame at a time waits for a
-   * busy node; the others stay unread, where their memory is counted.
-   * @returns what ends the turn; undefined when the peer has left
+   * Allows one large decoded frame at a time per untrusted subnet, since decoding can expand it twelvefold. Others
+   * stay in read buffers, where memory is accounted for.
+   * @returns the release function, or undefined if the peer has disconnected
    */
   async #turnFor(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
     const { strangeness, turnsOf } = this.#context
@@ -199,18 +199,18 @@ export class ControlSession {
   }
 
   /**
-   * A stranger's frame goes in parts, and a busy node has it wait after each. With a whole one from each connection a
-   * few hosts would have a hundred thousand messages in front of all others, for longer than bids and leases last.
+   * Delivers an untrusted peer's frame in batches, with backpressure after each. With whole frames, a few hosts could
+   * queue 100,000 messages and delay others until bids and leases expire.
    */
   async #handOn({ peer, messages, bytes = 0 }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
     if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
     for (let at = 0; at < messages.length;) {
-      // one that has left takes no place, so a host could have any number of them wait here, each with its frames
+      // A closed session holds no connection slot, so a host could pile up any number of them with their frames.
       if (this.#closedAt !== undefined && this.#context.clock.now() - this.#closedAt > LAST_WORDS_MS)
         this.end(new Error('the peer closed its control stream'))
-      // the rest must not pass for messages of the peer's next stream
+      // The remainder must not be attributed to the peer's next stream.
       if (this.#stop.signal.aborted) return
-      // it adds the parts of those who wait for its turn too: else a few long frames would hold them up for a minute
+      // Scale the batch by the sessions waiting for the permit, or a few large frames would delay them for a minute.
       const behind = bytes > SHORT_FRAME_BYTES ? this.#context.turnsOf(peer).waiting(siteAt(this.connection)) : 0
       const part = messages.slice(at, at + MESSAGES_AT_ONCE * (1 + behind))
       at += part.length
@@ -218,7 +218,7 @@ export class ControlSession {
     }
   }
 
-  /** A frame can repeat a field a hundred thousand times, and only the time that it takes shows that. */
+  /** Decodes a frame and charges for excess CPU time, the only sign of a field repeated 100,000 times. */
   #open(bytes: Uint8Array): ReceivedFrame {
     const start = performance.now()
     let weight = 0
@@ -227,7 +227,7 @@ export class ControlSession {
       weight = weightOf(frame.messages)
       return frame
     } finally {
-      // also for one that is refused: its sender comes back with another key
+      // Charge rejected frames too: the sender can return with another key.
       const now = performance.now()
       const took = Math.min((now - start) * MESSAGES_PER_MS, bytes.length / LEAST_BYTES_PER_MESSAGE)
       const excess = took - LEEWAY * (weight + FRAME_WEIGHT)
@@ -239,13 +239,13 @@ export class ControlSession {
     const rate = new TokenBucket(RATE.perSecond, RATE.atOnce, performance.now())
     return new Throttle((weight, now) => {
       const strangeness = this.#context.strangeness(this.peer)
-      // what strangers of the same host owe is no concern of a machine that its owner named
+      // Allowlisted peers do not wait for the debt of untrusted peers on the same host.
       const waitMs = strangeness === 0 ? 0 : this.#asStranger.take(weight * strangeness, now)
       return Math.max(rate.take(weight, now), waitMs)
     })
   }
 
-  /** Returns the peer's first frame. A dialler gets to speak first, to be answered in a form it understands. */
+  /** Returns the peer's first frame. The dialler speaks first so that the response can use a format it understands. */
   async #exchangeHellos(): Promise<ReceivedFrame | undefined> {
     const own = this.#context.hello()
     let hasGreeted = false
@@ -253,7 +253,7 @@ export class ControlSession {
       if (hasGreeted) return
       hasGreeted = true
       this.send({ hello: this.#context.hello() })
-      // the peer's Hello may end the stream in this turn, and the peer must learn why from ours
+      // The peer's Hello may close the stream in this turn, and it needs ours to see why.
       this.#outbox.flushNow()
     }
     if (this.connection.direction === 'outbound') greet()
@@ -273,14 +273,14 @@ export class ControlSession {
     throw versionMismatch(own.version, this.#hello.version)
   }
 
-  /** Ends the stream in a way that lets the peer read our Hello, from which it sees the disagreement too. */
+  /** Closes gracefully, so that the peer can read our Hello and detect the version mismatch too. */
   async #closeAfterReading(): Promise<void> {
     const signal = deadline(PART_DEADLINE_MS, this.#stop.signal)
     try {
       await this.#stream.close({ signal })
       while ((await this.#reader.readSome(READ_AHEAD_BYTES, signal)) !== undefined) signal.throwIfAborted()
     } catch {
-      // the peer has read it, or had the time to
+      // The peer has had time to read it.
     }
   }
 
@@ -306,11 +306,11 @@ function helloOf({ messages }: ReceivedFrame): Hello {
   return theirs
 }
 
-/** The memory of unsent messages to all strangers together: each may read just enough not to count as stalled. */
+/** Bounds the total send queue memory of untrusted peers, who may read just fast enough to avoid the stall timeout. */
 export class Backlogs {
   readonly #memory = new Limiter<ControlSession>()
 
-  /** Notes what waits for a peer. When all together is too much, the sessions end that are behind longest. */
+  /** Records a session's queue size. Over the total limit, closes the sessions backlogged longest. */
   set(session: ControlSession, bytes: number): void {
     this.#memory.hold(session, undefined, bytes)
     for (const slowest of this.#memory.evict(LIMITS.unsentBytes, 'oldest'))
@@ -318,14 +318,14 @@ export class Backlogs {
   }
 }
 
-/** Messages per second; a frame counts as twenty, and its bytes count too. */
+/** Messages per session. A frame adds 20, plus a charge for its size. */
 const RATE = { perSecond: 100_000, atOnce: 200_000 } as const
-/** Those of all strangers of one host. Each may take tens of microseconds. */
+/** Messages from all untrusted peers of one host. Each can cost tens of microseconds. */
 export const STRANGERS_RATE = LIMITS.untrustedMessageRate
 const FRAME_WEIGHT = 20
 const BYTES_PER_MESSAGE = 700
-/** The time to decode a frame counts as messages too, but no more than its size explains: the machine may be busy. */
+/** Converts decode time to message weight, capped by frame size because this machine may simply be busy. */
 const MESSAGES_PER_MS = 100
 const LEAST_BYTES_PER_MESSAGE = 8
-/** A frame may take so many times what its messages count, as honest ones do on a slow machine. */
+/** Decoding may take this multiple of a frame's weight for free, as honest frames do on a slow machine. */
 const LEEWAY = 4

@@ -29,11 +29,11 @@ interface ControlInit {
   readonly bans: Bans
   readonly random: Pick<Random, 'fraction'>
   readonly events: ControlEvents
-  /** Whether the two nodes have a use for each other; those that met for the DHT or at a relay may not. */
+  /** Whether the nodes need a control stream; those connected only for the DHT or relaying do not. */
   readonly isUseful: (peer: string, hello: Hello) => boolean
-  /** whether the node takes no events for now, which may be for days */
+  /** whether event processing is stalled, which can last for days */
   readonly isHeldUp: () => boolean
-  /** called for every Hello, also where another stream to the peer is kept */
+  /** called for every Hello, even on a duplicate stream */
   readonly onHello?: (session: ControlSession) => void
   /** called before a peer is disconnected for a fault */
   readonly onFault: (peer: string, fault: PeerFault) => void
@@ -100,8 +100,8 @@ export class ControlStreams {
   }
 
   /**
-   * Ends the connections to a peer for a breach of the protocol; repeated ones ban it for a while.
-   * @param aside that of the breach, where it is not the one in use: a stranger may be passing it on, and holding it up
+   * Disconnects a peer for a protocol violation; repeated offences ban it temporarily.
+   * @param aside the faulty connection, if not the active one. A man in the middle may be stalling it.
    */
   punish(peer: string, fault: PeerFault, aside?: Connection): void {
     const { bans, log, onFault } = this.#init
@@ -113,8 +113,8 @@ export class ControlStreams {
   }
 
   /**
-   * Ends the control stream and all connections to a peer, by a reset. After a gentle end the system would keep
-   * megabytes for minutes for one that reads no more, where no limit counts them.
+   * Resets the control stream and all connections to a peer. After a graceful close, the kernel would hold megabytes
+   * of unaccounted send buffer for minutes if the peer has stopped reading.
    */
   close(peer: string, why: string = 'no longer needed'): void {
     this.#drop(peer, new Error(why))
@@ -123,7 +123,7 @@ export class ControlStreams {
     }
   }
 
-  /** Ends all streams; no event follows. */
+  /** Closes all streams without emitting events. */
   async stop(): Promise<void> {
     this.#stop.abort(new Error('the node is closing'))
     this.#init.node.removeEventListener('connection:open', this.#onOpen)
@@ -138,11 +138,11 @@ export class ControlStreams {
     }
     const session = new ControlSession(stream, connection, this.#init.context)
     await this.#serve(session)
-    // nodes of one role keep their connection without a stream, for the DHT or a relay
+    // Nodes of the same role stay connected without a stream, for the DHT or relaying.
     if (session.isOfOtherRole && connection.status === 'open') this.#closeUnlessReopened(connection)
   }
 
-  /** Somebody in between could hold its end back, and it would be taken for the way to the peer for good. */
+  /** A man in the middle could suppress the close, leaving a dead connection as the route to the peer. */
   #closeUnlessReopened(connection: Connection): void {
     setTimeout(() => {
       if (![...this.#running].some(session => session.connection === connection))
@@ -167,7 +167,7 @@ export class ControlStreams {
           { peer: connection.remotePeer.toString(), why: errorMessage(toError(error)) },
           'no control stream could be opened'
         )
-        // without a stream nothing watches the line, and somebody in between could keep it open and silent for good
+        // Without a control stream there is no liveness check, so a man in the middle could blackhole the connection.
         if (toError(error).name !== 'UnsupportedProtocolError') return connection.abort(toError(error))
       }
       failures = performance.now() - openedAt > REOPEN.mostMs ? 1 : failures + 1
@@ -200,7 +200,7 @@ export class ControlStreams {
       session.useless = true
       return false
     }
-    // each time that a stranger came and went would leave its events and unread frames in memory; it tries again later
+    // While stalled, each reconnect of an untrusted peer would leave events and frames in memory. It retries later.
     if (this.#init.isHeldUp() && this.#init.context.strangeness(session.peer) > 0) return false
     const current = this.#sessions.get(session.peer)
     if (current !== undefined && !this.#prefers(session, current)) {
@@ -218,8 +218,8 @@ export class ControlStreams {
   }
 
   /**
-   * Which of two streams to a peer is kept. Both sides must choose alike: first a direct connection, then the one that
-   * a worker dialled to a coordinator, as its owner may have named the way, or else the lower peer id, then the newer.
+   * Breaks the tie between duplicate streams, identically on both sides: direct over relayed; then the one dialled by
+   * the worker, whose route may be configured, or by the lower peer id; then the newer.
    */
   #prefers(newer: ControlSession, current: ControlSession): boolean {
     const relayed = ({ connection }: ControlSession): boolean => isRelayed(connection.remoteAddr)

@@ -17,22 +17,19 @@ import { BoundedDatastore } from './peer-records.ts'
 
 const KEPT_RECORDS = 4096
 
-/**
- * The part of this node in the DHT of the Nightshift network, which is not the public one of libp2p. The node is a
- * client until it is known that others can dial it.
- */
+/** Nightshift's own DHT, separate from libp2p's public one. A node is a client until it is known to be reachable. */
 export function directoryService(local: boolean): (components: KadDHTComponents) => KadDHT {
   const create = kadDHT({
     protocol: DHT_PROTOCOL,
     clientMode: true,
     kBucketSize: 8,
     alpha: 3,
-    // each is dialled, at an address that a stranger gave
+    // Each entry causes a dial to an untrusted address.
     routingTableUpdateMaxQueueSize: 128,
     peerInfoMapper: peer => withShortAddresses(local ? peer : removePrivateAddressesMapper(peer))
   })
   const datastore = new BoundedDatastore(KEPT_RECORDS)
-  // libp2p looks up its components by name, and they cannot be copied
+  // libp2p resolves components lazily by name, so the object cannot be copied.
   return components =>
     withBounds(
       create(
@@ -45,29 +42,31 @@ export function directoryService(local: boolean): (components: KadDHTComponents)
     )
 }
 
-/** Longest question to this node, and longest answer to one of its own, bytes. An answer may name many peers. */
+/** Size limits for inbound requests and for responses, which may list many peers. */
 const QUESTION_BYTES = 32 * 1024
 const ANSWER_BYTES = 256 * 1024
-/** peers of each kind in an answer: each is stored, and may be dialled */
+/** Peers of each kind per response. Each is stored and may be dialled. */
 const ANSWERED = { closer: 64, providers: 64 } as const
-/** Of an answer. libp2p asks of each address whether it can be dialled, which takes seconds for thousands. */
+/** How much of a response is used. libp2p checks each address for dialability, which takes seconds for thousands. */
 const FOLLOWED = { peers: 16, addresses: 8, ofProvider: 32 } as const
 /**
- * Peers in the answers of one host; the rest is left out. Each takes milliseconds to store and to dial, and a stranger
- * can have a worker search every second. An honest answer has 41 at most.
+ * Peers accepted from one host's responses; the rest are dropped. Each takes milliseconds to store and dial, and an
+ * attacker can trigger a search every second. An honest response has at most 41.
  */
 const NAMED = LIMITS.dhtPeerRate
-/** So many bytes count as one more: all addresses are read, also those left out. Far over the rate, none are. */
+/**
+ * Every `bytes` count as one more peer, since dropped addresses are parsed too. A debt of `overMs` aborts the stream.
+ */
 const LONG_ANSWER = { bytes: 4096, overMs: 1000 } as const
-/** Honest ones are hashes. */
+/** Legitimate keys are hashes. */
 const KEY_BYTES = 64
-/** peers in one answer that can do something */
+/** Providers per response. */
 const MOST_PROVIDERS = 32
-/** Questions of the nodes of one host. A node that starts asks a few dozen, and then one now and then. */
+/** Requests per host. A node sends a few dozen on start and few afterwards. */
 const QUESTIONS = LIMITS.dhtQueryRate
 /**
- * An answer counts as one more question for each of these times: strangers can have thousands of addresses in it. There
- * is a limit, as the machine may be busy.
+ * Every `ms` spent on a response counts as another request, since attackers can inflate it with thousands of
+ * addresses. Capped because this machine may simply be busy.
  */
 const SLOW_ANSWER = { ms: 10, most: 20 } as const
 
@@ -88,7 +87,7 @@ interface Answered {
 
 type Answer = (peer: PeerId, question: Question) => Promise<unknown>
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals missing from its public types. */
 interface Internals {
   readonly rpc: { onIncomingStream: StreamHandler; handleMessage: Answer }
   readonly network: {
@@ -104,8 +103,8 @@ interface Internals {
 }
 
 /**
- * Bounds what a stranger can ask and answer. The library alone would read hundreds of thousands of addresses at once,
- * or answer thousands of questions, and nothing else runs meanwhile.
+ * Limits untrusted requests and responses. Unpatched, the library blocks the event loop on hundreds of thousands of
+ * addresses or thousands of requests.
  */
 function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTComponents, local: boolean): KadDHT {
   const [questions, named] = [new HostRates(QUESTIONS, { local }), new HostRates(NAMED, { local })]
@@ -114,16 +113,16 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
   rpc.onIncomingStream = async (stream, connection) => {
     const now = performance.now()
     const rate = questions.of(hostAt(connection.remoteAddr), now)
-    if (!rate.tryTake(now)) return stream.abort(new Error('the peers of one host ask the DHT too often'))
+    if (!rate.tryTake(now)) return stream.abort(new Error('per-host DHT request rate exceeded'))
     endAfter(stream, QUESTION_BYTES)
     let isAsked = false
     const handleMessage: Answer = async (peer, question) => {
-      if (isAsked) throw new PeerFault('MISBEHAVED', 'the peer asks the DHT more than one question on a stream')
+      if (isAsked) throw new PeerFault('MISBEHAVED', 'more than one DHT request on a stream')
       if ((question.key?.length ?? 0) > KEY_BYTES)
         throw new PeerFault('FRAME_TOO_LARGE', `a key for the DHT is over the limit of ${KEY_BYTES} bytes`)
       if ((question.providers?.length ?? 0) > 1)
-        throw new PeerFault('MISBEHAVED', 'the peer says more than once that it can do something')
-      // libp2p answers a question about one with the private addresses of peers
+        throw new PeerFault('MISBEHAVED', 'more than one provider in a DHT request')
+      // libp2p's response to a value request leaks peers' private addresses.
       if (question.type === 'GET_VALUE' || question.record !== undefined)
         throw new PeerFault('MISBEHAVED', 'this DHT keeps no values')
       isAsked = true
@@ -146,12 +145,12 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
     stream.addEventListener('message', event => {
       if (rate.take(event.data.byteLength / LONG_ANSWER.bytes, performance.now()) < LONG_ANSWER.overMs) return
       event.stopImmediatePropagation()
-      stream.abort(new Error('the peers of one host answer too much in the DHT'))
+      stream.abort(new Error('per-host DHT response rate exceeded'))
     })
     let [taken, isCut] = [0, false]
-    // each peer of an answer is told in this way, before anything else is done with it: first the closer ones
+    // libp2p dispatches this event for each peer in a response before using it, closer peers first.
     const tell: typeof network.safeDispatchEvent = (name, { detail }) => {
-      if (!isOfKey(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'an answer of the DHT names no real peer')
+      if (!isOfKey(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'invalid peer id in a DHT response')
       isCut ||= !rate.tryTake(performance.now())
       if (isCut) return false
       taken++
@@ -166,10 +165,10 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
       providers: answer.providers.slice(0, taken - closer.length).map(peer => withFirst(peer, FOLLOWED.ofProvider))
     }
   }
-  // libp2p would search for each peer that a stranger makes up, and so ask that stranger for more of them without end
+  // A network lookup for each fabricated peer would ask the attacker for more of them, indefinitely.
   const findPeer = dht.findPeer.bind(dht)
   dht.findPeer = (peer, options) => findPeer(peer, { ...options, useNetwork: false })
-  // libp2p would tell where any peer is that this node knows, also one that does not want to be found
+  // libp2p would reveal the address of any known peer, even one that opted out of the DHT.
   const get = async (id: PeerId): Promise<Peer & PeerInfo> => {
     const peer = await peerStore.get(id)
     if (!isListed(peer)) throw new NotFoundError()
@@ -178,29 +177,29 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
   const ofListed: unknown = Object.create(peerRouting, { components: { value: { peerStore: { get, getInfo: get } } } })
   peerRouting.getClosestPeersOffline = peerRouting.getClosestPeersOffline.bind(ofListed)
   const { datastore } = providers
-  // libp2p would read all of them, which takes a tenth of a second when strangers have filled the records
+  // Sample the records: loading all of them takes 100 ms once attackers have filled the store.
   const query = async function* (about: Query): AsyncGenerator<Pair> {
     const all: Pair[] = []
     for await (const record of datastore.query(about)) all.push(record)
     for (let i = 0; i < MOST_PROVIDERS && all.length > 0; i++)
-      // the latest are the likeliest to be there, but a host with many keys could always be those: so half are drawn
+      // The newest are likeliest to be online, but a Sybil host could always be newest, so draw half at random.
       yield* all.splice(i % 2 === 0 ? -1 : Math.floor(Math.random() * all.length), 1)
   }
   providers.loadProviders = providers.loadProviders.bind(Object.create(providers, { datastore: { value: { query } } }))
   const list = providers.getProviders.bind(providers)
   providers.getProviders = async (...about) => {
     const known: PeerId[] = []
-    // one whose addresses are forgotten would spoil the whole answer
+    // A provider missing from the peer store would fail the whole response.
     for (const peer of await list(...about)) if (await peerStore.has(peer)) known.push(peer)
     return known
   }
   return dht
 }
 
-/** One through a relay on IPv6, with both ids, has 104. */
+/** An IPv6 circuit address with both peer ids takes 104 bytes. */
 const ADDRESS_BYTES = 128
 
-/** Else twenty keys of a stranger could make every answer of this node so long that nobody takes it. */
+/** Without this, 20 Sybil peers could push all our responses over the receivers' size limit. */
 function withShortAddresses(peer: PeerInfo): PeerInfo {
   const multiaddrs = peer.multiaddrs.filter(({ bytes }) => bytes.length <= ADDRESS_BYTES)
   return withFirst({ ...peer, multiaddrs }, FOLLOWED.ofProvider)
@@ -210,7 +209,7 @@ function withFirst<T extends Named>(peer: T, addresses: number): T {
   return { ...peer, multiaddrs: peer.multiaddrs.slice(0, addresses) }
 }
 
-/** Breaks a stream off when more comes on it. */
+/** Aborts a stream that receives more than `bytes`. */
 function endAfter(stream: Stream, bytes: number): void {
   let left = bytes
   stream.addEventListener('message', event => {

@@ -5,24 +5,24 @@ import { PriorityQueue } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { peerOf } from '../addresses.ts'
 
-/** The priority of dials to addresses that the owner named. It is passed on to that of a relay on their way. */
+/** Marks dials to configured addresses. libp2p propagates it to the dial of an intermediate relay. */
 export const TOLD = 100
 
 export function isToldDial(options: object = {}): boolean {
   return 'priority' in options && options.priority === TOLD
 }
 
-/** libp2p's class has this property, its type does not. */
+/** libp2p internals missing from its public types. */
 interface Dialing {
   readonly getConnections: (peer: PeerId) => readonly Connection[]
   readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
 }
 
 /**
- * Gives what the owner named a queue of its own. libp2p makes one dial of all those to a peer, and strangers can keep
- * that busy with silent addresses: they say that the peer is there, in the DHT or as their relay. They get no dial at
- * all where there is a better way: its connection would take the place of the good one, whenever they let it through.
- * @param hasNamedWay whether the owner named an address of a peer that did not fail last time
+ * Gives configured addresses their own dial queue. libp2p merges all dials to a peer, so an attacker could stall them
+ * by advertising unresponsive addresses for it, in the DHT or as their relay. Other addresses are not dialled while a
+ * better route exists, since their connection would replace the good one.
+ * @param hasNamedWay whether the peer has a configured address whose last dial did not fail
  */
 export function dialToldApart(
   { connectionManager }: { readonly connectionManager: object },
@@ -35,16 +35,16 @@ export function dialToldApart(
   dialQueue.dial = async (target, options) => {
     if (isToldDial(options)) return await dial.call(apart, target, options)
     const peers = isPeerId(target) ? [target] : [target].flat().flatMap(address => idAt(address) ?? [])
-    // libp2p would dial again where the connection leads through a relay
+    // libp2p would redial if the existing connection is relayed.
     const open = peers.flatMap(peer => manager.getConnections(peer)).find(({ status }) => status === 'open')
     if (open !== undefined && options?.force !== true) return open
-    if (peers.some(peer => hasNamedWay(peer.toString()))) throw new Error('the peer is dialled where its owner said')
+    if (peers.some(peer => hasNamedWay(peer.toString()))) throw new Error('the peer has a configured address')
     return await dial.call(dialQueue, target, options)
   }
 }
 
 function idAt(address: Multiaddr): PeerId | undefined {
   const id = peerOf(address)
-  // one id can be written in several ways
+  // Parse the id, since it has several text encodings.
   return id === undefined ? undefined : peerIdFromString(id)
 }

@@ -11,26 +11,26 @@ import { hostNetwork, plainIp } from '../addresses.ts'
 import { brokeOff } from '../dial-trouble.ts'
 import { toError } from '../stream-io.ts'
 
-// A host's connections are counted before a handshake shows whose they are, as the handshake is what costs. So a
-// stranger behind the same router or proxy can use up those of the owner's machines. A node that is refused dials once
-// more and begins with a ticket, which takes microseconds to check.
+// Connections are rate-limited per host before the expensive handshake identifies the peer, so an attacker behind the
+// same NAT or proxy can lock out the owner's machines. A rejected node redials with an admission ticket, which takes
+// microseconds to verify.
 
 const MARK = Buffer.from('nsticket')
-/** Where the parts of a ticket begin: the dialler's public key, its time, and a code that only its ends can make. */
+/** Ticket layout: magic, the dialler's public key, its timestamp, and an HMAC under the shared secret. */
 const AT = { key: MARK.length, time: MARK.length + 32, code: MARK.length + 38, end: MARK.length + 70 } as const
 const TICKETS = { perSecond: 1, atOnce: 4 } as const
 const REMEMBERED_PEERS = 1024
-/** Connections that wait for their first bytes. Those follow at once, so the oldest can go. */
+/** Limits for connections awaiting a ticket. Tickets arrive immediately, so the oldest can be evicted. */
 const WAITING = { most: Math.min(128, mostOwnFiles() / 16), ms: 1000 } as const
 
 interface Pair {
   readonly secret: Uint8Array
   readonly rate: TokenBucket
-  /** the time on the last ticket that was taken, by the peer's own clock */
+  /** timestamp of the last accepted ticket, by the peer's clock */
   lastMs: number
 }
 
-/** Makes the tickets of this node, and checks those of peers that its owner named. */
+/** Creates this node's admission tickets and verifies those of allowlisted peers. */
 export class Tickets {
   readonly #key: PrivateKey
   readonly #isNamed: (peer: string) => boolean
@@ -41,7 +41,7 @@ export class Tickets {
     this.#isNamed = isNamed
   }
 
-  /** Undefined for an id that is not of a node. */
+  /** Undefined if the peer id has no valid Ed25519 key. */
   make(peer: string, nowMs = Date.now()): Uint8Array | undefined {
     const pair = this.#pairWith(peer)
     if (pair === undefined) return undefined
@@ -50,7 +50,7 @@ export class Tickets {
     return Buffer.concat([text, codeOf(pair, text)])
   }
 
-  /** Each ticket counts once: a neighbour may overhear it. */
+  /** Accepts each ticket once, to prevent replay. */
   take(ticket: Buffer): boolean {
     if (ticket.length !== AT.end || !MARK.equals(ticket.subarray(0, AT.key))) return false
     const peer = peerIdFromPublicKey(publicKeyFromRaw(ticket.subarray(AT.key, AT.time))).toString()
@@ -78,7 +78,7 @@ function sharedSecret(own: PrivateKey, peer: string): Uint8Array | undefined {
     const other = ed25519.utils.toMontgomery(peerIdFromString(peer).publicKey?.raw ?? new Uint8Array())
     return x25519.getSharedSecret(ed25519.utils.toMontgomerySecret(own.raw.subarray(0, 32)), other)
   } catch {
-    // no node has such a key
+    // Not a valid Ed25519 key.
     return undefined
   }
 }
@@ -87,7 +87,7 @@ function codeOf({ secret }: Pair, text: Uint8Array): Buffer {
   return createHmac('sha256', secret).update(text).digest()
 }
 
-/** Dials, and once more with a ticket where the other end answers and breaks off. It fails as the first dial did. */
+/** Dials, and retries with a ticket if the handshake is cut off. Throws the first dial's error. */
 export async function dialWithTicket<Options extends Pick<DialTransportOptions, 'signal' | 'upgrader'>>(
   dial: (options: Options) => Promise<Connection>,
   options: Options,
@@ -102,12 +102,12 @@ export async function dialWithTicket<Options extends Pick<DialTransportOptions, 
       connection.send(ticket)
       return await options.upgrader.upgradeOutbound(connection, how)
     }
-    // a node that has room by now reads no ticket, and takes the next dial
+    // This fails if the node has capacity again and expects no ticket; the next plain dial then succeeds.
     return await dial({ ...options, upgrader: { upgradeOutbound } }).catch(() => Promise.reject(toError(error)))
   }
 }
 
-/** libp2p takes most of a millisecond to refuse a connection, and one host can open thousands a second. */
+/** Rejects sockets before libp2p sees them: it needs almost 1 ms each, and a host can open thousands per second. */
 export function guardEntrance(server: Server, mayCome: (host: string) => boolean, tickets: Tickets): void {
   const [accept] = server.listeners('connection') as [(socket: Socket) => void]
   const waiting = new Map<Socket, NodeJS.Timeout>()
@@ -117,12 +117,12 @@ export function guardEntrance(server: Server, mayCome: (host: string) => boolean
   }
   const refuse = (socket: Socket): void => {
     endWait(socket)
-    // a reset leaves nothing in the system, but fails on a socket that is ending
+    // A reset leaves no kernel state, but fails on a closing socket.
     if (socket.writable) socket.resetAndDestroy()
     else socket.destroy()
   }
   server.removeAllListeners('connection').on('connection', socket => {
-    // none for one that is gone already
+    // Undefined if already disconnected.
     const ip = socket.remoteAddress
     if (ip === undefined) return void socket.destroy()
     if (mayCome(hostNetwork(plainIp(ip)))) return accept(socket)

@@ -5,9 +5,9 @@ import { siteOf } from '../addresses.ts'
 import { hostAt } from '../limits/host-rates.ts'
 
 /**
- * Keeps half of the places for handshakes for sites that have few. Else three dozen hosts could take them all, and keep
- * even the machines of the owner out.
- * @returns whether a host may begin one more
+ * Reserves half the handshake slots for subnets with few pending. Otherwise three dozen hosts could lock out even the
+ * owner's machines.
+ * @returns whether a host may start another handshake
  */
 export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (host: string) => boolean {
   const handshakes = new Limiter()

@@ -10,29 +10,29 @@ import { Identify } from '../../../node_modules/@libp2p/identify/dist/src/pb/mes
 import { Message as DhtMessage } from '../../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
 import { PeerFault } from '../peer-faults.ts'
 
-// libp2p takes ids and addresses of any length from strangers, and turning them into text takes time by the square of
-// that: four seconds for 32 KB, in which nothing else runs. Importing this file bounds them for the whole process.
+// libp2p accepts ids and addresses of any length and stringifies them in quadratic time: 32 KB blocks the event loop
+// for 4 s. Importing this module installs process-wide limits.
 
-/** The id of a key has 39 at most. */
+/** A key's peer id has at most 39 bytes. */
 const ID_BYTES = 64
-/** Any other part of an address, such as the name of a host. */
+/** Limit for other address components, such as a host name. */
 const PART_BYTES = 255
 
 /**
- * False for all but the one id that a key has. To be asked before one that a stranger named is looked up or dialled: by
- * a hash, or a key that is written in another way, they could have a good connection replaced by one that they pass on.
+ * Whether this is the canonical id of an Ed25519 key. Check before looking up or dialling an untrusted id: with a
+ * hashed or re-encoded alias, an attacker could replace a good connection with one that they proxy.
  */
 export function isOfKey(peer: PeerId): boolean {
   return peer.type === 'Ed25519' && peer.equals(peerIdFromPublicKey(peer.publicKey))
 }
 
-/** libp2p's class has this property, its type does not. */
+/** A libp2p internal missing from its public types. */
 const { protocolsByCode } = registry as unknown as { readonly protocolsByCode: ReadonlyMap<number, ProtocolCodec> }
 
 for (const codec of protocolsByCode.values()) {
   const { code, size = 0 } = codec
   if (size === 0) continue
-  // libp2p reads a port that is cut off from what follows it in memory, and throws where nothing does
+  // On a truncated port, libp2p reads adjacent memory or throws.
   const [least, most] = size === V ? [0, code === CODE_P2P ? ID_BYTES : PART_BYTES] : [size / 8, size / 8]
   const bytesToValue = codec.bytesToValue?.bind(codec) ?? ((bytes: Uint8Array) => Buffer.from(bytes).toString())
   codec.bytesToValue = bytes => {
@@ -42,7 +42,7 @@ for (const codec of protocolsByCode.values()) {
   }
 }
 
-/** Has each message of a kind looked at before libp2p does. */
+/** Runs a hook on each decoded message before libp2p sees it. */
 function whenDecoded<T>(kind: { readonly decode: (...about: never[]) => T }, look: (message: T) => void): void {
   const { decode } = kind
   Object.assign(kind, {
@@ -54,18 +54,18 @@ function whenDecoded<T>(kind: { readonly decode: (...about: never[]) => T }, loo
   })
 }
 
-// All keys of strangers pass here: those in handshakes, ids and records. libp2p's reader of keys for RSA can be sent
-// far beyond the end of one, so that thirty bytes take gigabytes and stop a node for long. Nodes use only Ed25519.
+// Covers all untrusted keys: in handshakes, ids and records. Nodes use only Ed25519, and a crafted 30-byte RSA key
+// makes libp2p's parser overrun, allocate gigabytes and stall the node.
 whenDecoded(PublicKey, ({ Type }) => {
-  if (Type !== KeyType.Ed25519) throw new PeerFault('IDENTITY_UNSUPPORTED', 'the key of a peer is no Ed25519 key')
+  if (Type !== KeyType.Ed25519) throw new PeerFault('IDENTITY_UNSUPPORTED', 'the peer key is not an Ed25519 key')
 })
 
-// libp2p reads every address in these messages, also those that it has no use for: a quarter of a second for one with
-// thousands, which a host can send on each of its connections. A node says its own in a signed record as well.
+// libp2p parses every address in these messages, even unused ones: 250 ms for thousands, on each connection. A node's
+// own addresses also arrive in its signed record.
 
-/** Room for a hundred addresses. */
+/** Enough for 100 addresses. */
 const SIGNED_RECORD_BYTES = 4096
-/** Of where a peer sees this node, only `/ip4/…/tcp/…` is of use. */
+/** Only the `/ip4/…/tcp/…` prefix of an observed address is used. */
 const IP4_TCP_BYTES = 8
 
 whenDecoded(Identify, said => {
@@ -79,7 +79,7 @@ whenDecoded(Identify, said => {
 whenDecoded(HopMessage, ({ peer }) => peer?.addrs.splice(0))
 whenDecoded(StopMessage, ({ peer }) => peer?.addrs.splice(0))
 
-/** More than any that a node keeps and passes on. One with a hundred thousand parts takes most of a second. */
+/** Longer than any address that a node stores or forwards. Parsing 100,000 components takes almost a second. */
 const ADDRESS_BYTES = 512
 
 whenDecoded(DhtMessage, ({ closer, providers }) => {
@@ -87,12 +87,12 @@ whenDecoded(DhtMessage, ({ closer, providers }) => {
     throw new PeerFault('MESSAGE_INVALID', `an address is over the limit of ${ADDRESS_BYTES} bytes`)
 })
 
-// libp2p reads an id that is no key as a URL, before anybody can look at it. A host with letters of other scripts takes
-// time by the square of its length, too: a second for 64 KB.
+// libp2p parses a non-key peer id as a URL before any hook runs. IDNA conversion of the host is also quadratic: 1 s
+// for 64 KB.
 
-/** A name in the DNS has 253 at most. */
+/** A DNS name has at most 253 characters. */
 const HOST_CHARS = 512
-/** The host, with its port, in the kinds of URL whose hosts are read that way. A file has no user before it. */
+/** Captures host and port for the schemes that use IDNA. File URLs have no userinfo. */
 const HOST = /^[\0- ]*(?:file:[/\\]*|(?:(?:https?|wss?|ftp):|[/\\]{2})[/\\]*(?:[^/\\?#]*@)?)([^/\\?#]*)/i
 
 function hasLongHost(url: unknown): boolean {
@@ -100,7 +100,7 @@ function hasLongHost(url: unknown): boolean {
   return (HOST.exec(url.replaceAll(/[\t\n\r]/g, ''))?.[1] ?? '').length > HOST_CHARS
 }
 
-// that of Node 20 also misreads letters like "é" after some thousand calls, and says yes to some that then throw
+// Node 20's version also misreads characters like "é" after a few thousand calls, and accepts URLs that then throw.
 URL.canParse = (url, base) => {
   try {
     return new URL(url, base).href !== ''
@@ -115,16 +115,16 @@ globalThis.URL = new Proxy(URL, {
   }
 })
 
-/** A list may have so many pieces, and one more for each `PIECE_BYTES` in it. */
+/** A list may have this many buffers, plus one per `PIECE_BYTES` of content. */
 const FREE_PIECES = 128
-/** What a piece takes beside its bytes. */
+/** Heap overhead per buffer. */
 const PIECE_BYTES = 256
 const JOINING = new WeakSet<Uint8ArrayList>()
 
 /**
- * Has all lists of the class of this one copy their pieces together when those are many and short. libp2p gathers what
- * comes in such lists: a single frame that is sent byte by byte would take a gigabyte.
- * @param list its packages have classes of their own, which only their lists lead to
+ * Patches a Uint8ArrayList class to coalesce many small buffers. libp2p accumulates input in these lists, so one frame
+ * sent byte by byte would take a gigabyte.
+ * @param list an instance, the only way to reach each package's own copy of the class
  */
 export function keepFewPieces(list: Uint8ArrayList): void {
   const all = Object.getPrototypeOf(list) as Uint8ArrayList
@@ -133,25 +133,25 @@ export function keepFewPieces(list: Uint8ArrayList): void {
   const { appendAll } = all as { readonly appendAll: (this: Uint8ArrayList, ...about: unknown[]) => void }
   all.appendAll = function (this: Uint8ArrayList, added) {
     appendAll.call(this, added)
-    // the class has this property, its type does not
+    // A private field.
     const pieces = this as unknown as { bufs: Uint8Array[] }
     if (pieces.bufs.length > FREE_PIECES + this.length / PIECE_BYTES) pieces.bufs = [this.slice()]
   }
 }
 
-/** libp2p's class has these properties, its type does not. Only encrypted connections use it. */
+/** Internals of the length-prefix decoder, which only encrypted connections use. */
 interface Packets {
   encodingLength: (packetBytes: number) => number
   decode: (this: Packets, data: unknown) => unknown
 }
 
-/** The length before a packet has two bytes. This is asked for each one. */
+/** The size of the length prefix. Called for every packet. */
 function lengthBytes(packetBytes: number): number {
-  if (packetBytes === 0) throw new PeerFault('FRAME_MALFORMED', 'the peer sends a packet without bytes')
+  if (packetBytes === 0) throw new PeerFault('FRAME_MALFORMED', 'the peer sent an empty packet')
   return 2
 }
 
-// libp2p skips empty packets before anybody can count them: a megabyte of zeros takes it a third of a second
+// libp2p skips empty packets before they can be metered; a megabyte of zeros costs it 300 ms.
 const packets = LengthPrefixedDecoder.prototype as unknown as Packets
 const { decode } = packets
 packets.decode = function (data) {

@@ -10,23 +10,22 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
 
-/** Packets of one host. A node answers each question of every other, and one answer now and then is enough. */
+/** Packets per host. Every node responds to every query, so dropping some is harmless. */
 const PACKETS = { perSecond: 10, atOnce: 32 } as const
-/** Of all hosts, as one can pose as many. A packet takes about a millisecond, and as much for each `bytes` in it. */
+/** Global limit, since source addresses can be spoofed. A packet costs about 1 ms, plus 1 ms per `bytes`. */
 const OF_ALL = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
 /**
- * The same answer is read once in this time. A hundred nodes give a thousand a second, and the quickest would use up
- * the rate each time.
+ * Duplicate responses are dropped within this window. 100 nodes send 1000 per second, and the fastest would always
+ * exhaust the rate limit.
  */
 const SAME_ANSWER = { ms: 8000, remembered: 2048 } as const
 
-/** The address of mDNS. No router passes on what is sent there. */
+/** The link-local mDNS multicast group. */
 const GROUP = '224.0.0.251'
 
 /**
- * Finds nodes of the local network by mDNS. libp2p reports a peer only once; this reports it each time it is seen, so
- * that a lost one is found again.
- * @param where default: the address and port of mDNS
+ * Discovers LAN peers by mDNS. Unlike libp2p, reports every sighting, so that a lost peer is rediscovered.
+ * @param where defaults to the standard mDNS address and port
  */
 export function localDiscovery(
   onDiscovered: (peer: PeerInfo) => void,
@@ -36,7 +35,7 @@ export function localDiscovery(
     const service = mdns(where)(components) as PeerDiscovery & Startable
     service.addEventListener('peer', event => onDiscovered(event.detail))
     const start = service.start.bind(service)
-    // the library shows nobody its socket, which it makes before it first waits
+    // The library does not expose its socket, but creates it synchronously in `start`.
     service.start = () => {
       const onSocket = (made: unknown): void => guard((made as { readonly socket: Socket }).socket, where?.ip)
       subscribe('udp.socket', onSocket)
@@ -50,10 +49,10 @@ export function localDiscovery(
   }
 }
 
-/** Lets only packets of nodes nearby through to the library: it would also hear what the internet sends to it. */
+/** Filters packets to those from LAN nodes; the library would also accept packets from the internet. */
 function guard(socket: Socket, group = GROUP): void {
   const bind = socket.bind.bind(socket)
-  // a sender's address can be forged. Other systems cannot send from a socket that hears only a group
+  // Bind to the group, since sources can be spoofed. Only Linux can send from such a socket.
   if (process.platform === 'linux')
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
   const packets = new HostRates(PACKETS)
@@ -73,7 +72,7 @@ function guard(socket: Socket, group = GROUP): void {
     (name !== 'message' || isTaken(...(about as [Buffer, RemoteInfo]))) && emit(name, ...about)
 }
 
-/** True for an IPv4 address that is private, or in a network of this machine. No other is believed. */
+/** Whether an IPv4 address is private or in one of this machine's subnets. */
 export function isNearby(ip: string, interfaces = networkInterfaces): boolean {
   if (scopeOf(ip) !== 'public') return true
   const networks = new BlockList()
@@ -83,16 +82,16 @@ export function isNearby(ip: string, interfaces = networkInterfaces): boolean {
 }
 
 const HEADER_BYTES = 12
-/** Room for a hundred addresses. */
+/** Enough for 100 addresses. */
 const PACKET_BYTES = 16 * 1024
 const LABEL_BYTES = 63
 const [PTR, TXT] = [12, 16]
-/** After the name of a record: its type, class, time to live, and the length of its data. */
+/** Fixed fields after a record's name: type, class, TTL and data length. */
 const RECORD_BYTES = 10
 
 /**
- * True for a packet as nodes send them: one question, or names and texts that fill it exactly. The library reads a
- * text that is cut off as a reason to begin again, so that a kilobyte would take all memory.
+ * Accepts only what nodes send: one question, or PTR and TXT records that fill the packet exactly. The library loops
+ * on a truncated TXT record, so one kilobyte could exhaust memory.
  */
 export function isOfNode(packet: Buffer): boolean {
   if (packet.length < HEADER_BYTES || packet.length > PACKET_BYTES || packet.readUInt32BE(8) !== 0) return false
@@ -110,7 +109,7 @@ export function isOfNode(packet: Buffer): boolean {
   return at === packet.length
 }
 
-/** Infinity for a name that is cut off, or that points to another: nodes write theirs out. */
+/** Infinity for a truncated or compressed name; nodes do not use compression. */
 function endOfName(packet: Buffer, start: number): number {
   for (let at = start; ;) {
     const length = packet[at] ?? Infinity

@@ -10,62 +10,61 @@ import { checkMessages, securedPeer } from './openings.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { pace, toError } from '../stream-io.ts'
 
-/** What may be on its way in one stream, and so in one frame. */
+/** Maximum stream window, and therefore frame size. */
 const WINDOW_BYTES = 4 * 1024 * 1024
 const HEADER_BYTES = 12
 const DATA_FRAME = 0
 const FAREWELL_FRAME = 3
 /**
- * What may wait for a peer that does not read. Streams stop before; answers of the connection itself, such as those to
- * its pings, do not.
+ * Write buffer limit for a peer that does not read. Streams stop earlier on backpressure, but connection-level
+ * responses such as pongs do not.
  */
 const UNREAD_BYTES = 1024 * 1024
-/** Longer frames keep the packet that they came in: it is hardly larger. */
+/** Larger frames are not copied, since the packet they pin is barely larger. */
 const COPIED_BYTES = 56 * 1024
 
 /** Set in a frame that opens a stream, and in a ping. */
 const SYN = 1
-/** What one host may keep this node busy with, microseconds of a processor: a quarter of a core in the long run. */
+/** CPU budget per host in microseconds: a quarter of a core, sustained. */
 const WORK = { perSecond: 250_000, atOnce: 500_000 } as const
 /**
- * Roughly what these take: a packet that was encrypted by itself, each frame in it, a stream that the peer opens, what
- * is sent for a little room, and each byte that libp2p reads itself, as it looks at thousands of names and addresses
- * one by one. Every thousand bytes take one off, so that large content comes as fast as it can.
+ * Approximate CPU microseconds per encrypted packet, frame, inbound stream, abnormal window update, and byte that
+ * libp2p parses itself. Every 1000 bytes refund one, so that bulk transfers are not throttled.
  */
 const COST = { packet: 20, frame: 5, stream: 2000, oddGrant: 2000, readByte: 1 / 2, byte: -1 / 1000 } as const
-/** A shorter piece of a packet counts as two frames: a peer can send each byte by itself. */
+/** A smaller packet fragment costs two frames, since a peer can send one byte at a time. */
 const SHORT_PIECE_BYTES = 1024
-/** What may still come of a peer that was told to wait, microseconds as well: the rest of what was read at once. */
+/** CPU microseconds a paused peer may still cost, for data that was already read. */
 const MOST_LATE = 100_000
-/** The same for a connection that has to wait from its start: a host can open ten a second. Nodes begin with less. */
+/** The same for a connection paused from the start, as a host can open ten per second. Honest nodes need less. */
 const MOST_LATE_AT_START = 20_000
-/** The same for a relay of this node: strangers say how many streams it opens at once, and it can have 256. */
+/** The same for one of our relays, which untrusted peers can make open 256 streams at once. */
 const MOST_LATE_OF_RELAY = 600_000
 
-/** Has what came of a packet or a frame, until that is whole. */
+/** Buffers a partial packet or frame. */
 interface Gathering {
   readonly decoder: { readonly buffer: Uint8ArrayList; decode: (data: { readonly byteLength: number }) => unknown }
 }
 
-/** The connection below a muxer: the encrypted one, with what it runs on. libp2p's types do not have that. */
+/** Internals of the encrypted connection below a muxer. */
 interface Encrypted extends Gathering {
   readonly stream: MessageStream & Pick<Stream, 'readStatus'> & { readonly remoteAddr?: Multiaddr }
   onData: (data: { readonly byteLength: number }) => void
 }
 
 /**
- * Puts many streams on one connection, also on those of strangers. The library alone would gather a frame for as long
- * as it says it is, and one unread byte of a stream would keep the whole packet that it came in.
+ * Yamux hardened for untrusted peers. Unpatched, it buffers a frame of any declared length, and one unread byte pins
+ * its whole packet.
  * @param options.local see `HostRates`
- * @param options.isNamed whether the owner named a peer; default: none
+ * @param options.isNamed whether a peer is allowlisted; default none
  */
 export function boundedMuxer(
   init: Omit<YamuxMuxerInit, 'streamOptions'> = {},
   options: { readonly local?: boolean; readonly isNamed?: (peer: string) => boolean } = {}
 ): ReturnType<typeof yamux> {
-  // behind a relay or a proxy all have one address, where strangers can owe more time than a Hello may take
+  // Separate budgets: behind a shared relay or proxy, untrusted peers' debt could exceed the Hello timeout.
   const [ofNamed, ofStrangers] = [new HostRates(WORK, options), new HostRates(WORK, options)]
-  // initialStreamWindowSize must stay: it is not negotiated
+  // Do not change initialStreamWindowSize: it is not negotiated.
   const streamOptions = { maxStreamWindowSize: WINDOW_BYTES, maxReadBufferLength: 2 * WINDOW_BYTES }
   const make = yamux({ ...init, streamOptions })
   return () => {
@@ -79,7 +78,7 @@ export function boundedMuxer(
         try {
           return send(data)
         } catch (error) {
-          // the connection is closing. The muxer says farewell on it where nothing catches what is thrown
+          // The connection is closing, and the muxer sends GoAway from a place where nothing catches errors.
           connection.abort(toError(error))
           return false
         }
@@ -96,14 +95,14 @@ export function boundedMuxer(
       const open = muxer.createStream.bind(muxer)
       muxer.createStream = async options => {
         const stream = await open(options)
-        // a relay opens this one because a stranger asks for it
+        // A relay opens this stream on behalf of an untrusted peer.
         if (options?.protocol === RELAY_V2_STOP_CODEC) keepSmall(stream as unknown as MuxedStream)
         checkMessages(stream, onBytes, options?.protocol)
         return stream
       }
       const internals = muxer as unknown as Internals
       for (const { decoder } of [encrypted, internals]) keepFewPieces(decoder.buffer)
-      // timers and the like can keep a connection long after its end, where no limit counts it
+      // Free the buffer on close: timers can retain a connection long after it stops being accounted for.
       let hasEnded = false
       connection.addEventListener('close', () => {
         hasEnded = true
@@ -111,7 +110,7 @@ export function boundedMuxer(
       })
       const make = internals._newStream.bind(muxer)
       internals._newStream = (...about) => grantSeldom(countOddGrants(waitForRoom(make(...about), connection), spend))
-      // streams go on in this order, and the first could take all the room each time
+      // Round robin: streams resume in this order, and the first could starve the rest.
       connection.addEventListener('drain', () => muxer.streams.push(...muxer.streams.splice(0, 1)))
       const decode = encrypted.decoder.decode.bind(encrypted.decoder)
       encrypted.decoder.decode = data => {
@@ -141,20 +140,20 @@ export function boundedMuxer(
   }
 }
 
-/** What has come of a frame that is not whole yet. */
+/** Buffered bytes of an incomplete frame. */
 export function halfFrameBytes(connection: Connection): number {
-  // libp2p's class has this property, its type does not
+  // A libp2p internal missing from its public types.
   return (connection as Connection & { readonly muxer: Gathering }).muxer.decoder.buffer.length
 }
 
-/** Only the relays that this node has chosen keep such a stream. */
+/** Only relays that this node chose can keep such a stream open. */
 function isOfRelay({ direction, protocol }: Stream): boolean {
   return direction === 'inbound' && protocol === RELAY_V2_STOP_CODEC
 }
 
 /**
- * Has a peer wait that keeps this node busier than its share allows.
- * @returns what counts the work for it, and throws a PeerFault when too much came at once
+ * Pauses a peer that exceeds its CPU share.
+ * @returns a function that charges a cost, and throws PeerFault on too large an overrun
  */
 function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (cost: number) => void {
   let waits = false
@@ -173,7 +172,7 @@ function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (
     else mostLate = MOST_LATE
   }
   const end = (): void => {
-    // a host can owe minutes, and the timer would keep each of its connections for so long
+    // A host's debt can last minutes, and the timer would retain the connection that long.
     clearTimeout(timer)
     share.end()
   }
@@ -187,7 +186,7 @@ function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (
   }
 }
 
-/** libp2p's classes have these properties, their types do not. */
+/** libp2p internals missing from its public types. */
 interface Internals extends Gathering {
   _newStream: (...about: unknown[]) => MuxedStream
 }
@@ -195,7 +194,7 @@ interface Internals extends Gathering {
 interface MuxedStream {
   readonly direction: 'inbound' | 'outbound'
   readonly state: number
-  /** bytes that the peer may have on its way in all, and that it may still send */
+  /** the receive window's size, then its remaining capacity */
   recvWindow: number
   readonly recvWindowCapacity: number
   /** bytes that this node may still send */
@@ -208,12 +207,12 @@ interface MuxedStream {
   sendData: (data: Uint8ArrayList) => SendResult
 }
 
-/** Heartbeats and the like do not wait for large content. One of each stream is half of `UNREAD_BYTES`. */
+/** Small messages such as heartbeats bypass backpressure. One per stream totals half of `UNREAD_BYTES`. */
 const SHORT_BYTES = 2048
 
 /**
- * Has a stream send little while its connection is full. The library lets it go on whenever the peer grants it room:
- * with a few streams of a relay, a stranger could fill `UNREAD_BYTES` and end the connection for all that it carries.
+ * Applies connection backpressure to a stream. Yamux honours only the stream window, so with a few relayed streams an
+ * attacker could overflow `UNREAD_BYTES` and kill the shared connection.
  */
 function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStream {
   const send = stream.sendData.bind(stream)
@@ -222,12 +221,13 @@ function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStrea
   return stream
 }
 
-/** Nodes make room for eight times as much at a time, see `grantSeldom`. */
+/** Honest window updates are eight times larger; see `grantSeldom`. */
 const SMALL_GRANT_BYTES = 16 * 1024
 
 /**
- * What is sent for a few bytes of room takes many times what their frame counts, here and at a relay on the way. So
- * does each try to send for room beyond the largest window, which a peer that reads nothing can grant without end.
+ * Charges for tiny window updates (silly window syndrome), whose sends cost far more than the frame, here and at
+ * relays. Also for updates beyond the maximum window: each triggers a send attempt, and a peer can repeat them without
+ * reading.
  */
 function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
   const take = stream.handleWindowUpdate.bind(stream)
@@ -236,21 +236,21 @@ function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): Mux
     const isOdd = length < SMALL_GRANT_BYTES || stream.sendWindowCapacity + length > WINDOW_BYTES
     if (stream.writeBufferLength > 0 && isOdd) spend(COST.oddGrant)
     take(frame)
-    // the library would cut thirteen bytes of room into as many packets; it keeps to the room in any case
+    // Yamux would split a 13-byte window into 13 packets. It respects the window regardless.
     stream.maxMessageSize = Math.max(stream.maxMessageSize, SMALL_GRANT_BYTES)
   }
   return stream
 }
 
-/** States of a stream in which this node has said its part: a peer need never agree, and can send all the same. */
+/** States in which we have sent SYN or ACK. A peer can send data without ever acknowledging. */
 const [ASKED, ESTABLISHED] = [1, 3]
 
 /**
- * Tells the peer that there is room again when half of it is used. The library alone answers every frame, which costs a
- * node with many short messages a sixth of its time.
+ * Sends a window update only once half the window is used. Yamux sends one per frame, which costs a sixth of the CPU
+ * time with many small messages.
  */
 function grantSeldom(stream: MuxedStream): MuxedStream {
-  // only what this node asks for is large: a peer that sends more than is read must not fill the memory
+  // Only streams that we open carry bulk data, so inbound windows stay small to bound memory.
   if (stream.direction === 'inbound') keepSmall(stream)
   const grant = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
@@ -264,27 +264,27 @@ function keepSmall(stream: MuxedStream): void {
   stream.maxStreamWindowSize = stream.recvWindow
 }
 
-/** The peer gets room for no more than so many bytes on their way from now on. What it was granted stays. */
+/** Caps the receive window. Credit already granted remains valid. */
 export function limitWindow(stream: Stream, bytes: number): void {
   const muxed = stream as unknown as MuxedStream
   muxed.maxStreamWindowSize = Math.min(bytes, WINDOW_BYTES)
   muxed.recvWindow = Math.min(bytes, muxed.recvWindow)
 }
 
-/** Bytes that the peer may still send without another grant. */
+/** Bytes that the peer may send without another window update. */
 export function grantedBytes(stream: Stream): number {
   return (stream as unknown as MuxedStream).recvWindowCapacity
 }
 
-/** Shorter frames take many times their size while they are unread. */
+/** Smaller frames take many times their size in memory while unread. */
 const CRUMB_BYTES = 32
 const MOST_CRUMBS = 16_384
 
-/** Counts tiny frames that come while their stream is not read. */
+/** Counts tiny frames that accumulate on an unread stream. */
 class Crumbs {
   readonly #unread = new WeakMap<object, number>()
 
-  /** Ends a stream with more than an honest peer sends. Its connection stays: a relay only passes them on. */
+  /** Aborts a stream over the limit. The connection stays, since it may belong to an innocent relay. */
   count(stream: Stream | undefined): void {
     if (stream === undefined) return
     const unread = stream.readBufferLength === 0 ? 0 : (this.#unread.get(stream) ?? 0) + 1
@@ -293,19 +293,19 @@ class Crumbs {
   }
 }
 
-/** Cuts packets where frames end. */
+/** Splits packets at frame boundaries. */
 class FrameCutter {
   readonly #spend: (cost: number) => void
   readonly #header = Buffer.alloc(HEADER_BYTES)
   #headerBytes = 0
-  /** of the content of the frame */
+  /** remaining payload bytes of the current frame */
   #left = 0
 
   constructor(spend: (cost: number) => void) {
     this.#spend = spend
   }
 
-  /** number of the stream that the last frame belongs to */
+  /** the stream id of the last frame */
   get stream(): number {
     return this.#header.readUInt32BE(4)
   }
@@ -317,7 +317,7 @@ class FrameCutter {
         this.#header[this.#headerBytes++] = packet[at++] ?? 0
       if (this.#headerBytes < HEADER_BYTES) return at
       this.#headerBytes = 0
-      // nodes say farewell once, and the library makes an error for each time
+      // Honest nodes send GoAway once, and Yamux constructs an Error for each.
       const isCostly = (this.#header.readUInt16BE(2) & SYN) !== 0 || this.#header[1] === FAREWELL_FRAME
       this.#spend(isCostly ? COST.stream : COST.frame)
       this.#left = this.#header[1] === DATA_FRAME ? this.#header.readUInt32BE(8) : 0

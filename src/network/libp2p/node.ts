@@ -35,10 +35,10 @@ import type { Traffic } from './traffic.ts'
 
 const KEPT_PEERS = 4096
 const REFUSAL_MS = 100
-/** Connections of a host. Each costs some milliseconds before it is known who is at its other end. */
+/** Inbound connections per host. Each costs milliseconds before the peer is identified. */
 const DIALS = LIMITS.inboundConnectionRate
 
-/** `local`: many nodes on one machine; `open`: strangers, with limits per address. */
+/** `local`: many nodes on one machine; `open`: untrusted peers, with per-address limits. */
 export type Profile = 'local' | 'open'
 
 interface NodeServices extends Record<string, unknown> {
@@ -51,7 +51,7 @@ interface NodeServices extends Record<string, unknown> {
 
 export type NetworkNode = Libp2p<NodeServices>
 
-/** libp2p's class has this property, its type does not. */
+/** libp2p internals missing from its public types. */
 interface WithComponents {
   readonly components: { readonly connectionManager: object; readonly upgrader: Upgrader }
 }
@@ -66,7 +66,7 @@ interface NodeInit {
   readonly log?: Logger
   /** addresses that may be dialled; default all */
   readonly policy?: DialPolicy
-  /** whether the owner named a peer; default: none */
+  /** whether a peer is allowlisted; default none */
   readonly isNamed?: (peer: string) => boolean
   /** see `dialToldApart`; default: for none */
   readonly hasNamedWay?: (peer: string) => boolean
@@ -76,13 +76,13 @@ interface NodeInit {
   readonly dht?: boolean
   /** serve as a relay; default false */
   readonly serveRelay?: boolean
-  /** whether it may connect these two now; default: all */
+  /** whether to relay between these peers; default always */
   readonly mayRelay?: (from: string, to: string) => boolean
   /** called for every peer seen on the local network; no discovery without it */
   readonly onDiscovered?: (peer: PeerInfo) => void
 }
 
-/** Makes a libp2p node with this project's limits; it is not started yet. */
+/** Creates a libp2p node with resource limits, without starting it. */
 export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const { bans } = init
   const local = init.profile === 'local'
@@ -92,18 +92,18 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const hasFiles = (now: number): boolean => {
     if (hasSpareFiles()) return true
     if (warnings.tryTake(now))
-      init.log?.warn({ remedy: 'let it open more (ulimit -n)' }, 'this node is short of files, and refuses strangers')
+      init.log?.warn({ remedy: 'raise the limit (ulimit -n)' }, 'low on file descriptors; rejecting untrusted peers')
     return false
   }
   const mayCome = (host: string, now = performance.now()): boolean =>
     hasFiles(now) && (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
-  // a relay says who comes. One that lies gets no more than a second rate
+  // The relay's claim of the peer id is unverified, but a false one gains only a second rate bucket.
   const relayedHost = (address: Multiaddr): string =>
     `${init.isNamed?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
-    // what libp2p remembers of peers, also of strangers that are gone
+    // Backs the peer store, which also retains disconnected untrusted peers.
     datastore: new BoundedDatastore(KEPT_PEERS, `/peers/${peerIdFromPrivateKey(init.privateKey).toCID().toString()}`),
     metrics: () => init.traffic.metrics(),
     addresses: {
@@ -115,7 +115,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isNamed: init.isNamed })],
     connectionManager: {
-      // more than all places of connection-places.ts together: beyond it libp2p refuses the owner's machines too
+      // Must exceed the sum of all connection slots: beyond it libp2p rejects the owner's machines too.
       maxConnections: 3000,
       maxIncomingPendingConnections: LIMITS.handshakes,
       inboundConnectionThreshold: Infinity,
@@ -155,11 +155,11 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
 
 /** Dials are counted by the transports: the gater is also asked about addresses that are never dialled. */
 async function countDial(policy: DialPolicy | undefined, address: Multiaddr, options: object): Promise<void> {
-  // strangers cannot use up the dials that the owner asked for
+  // Configured dials are exempt, so that untrusted peers cannot exhaust them.
   if (isToldDial(options)) return
   const hasFiles = hasSpareFiles()
   if (hasFiles && policy?.takeDial(address, performance.now()) !== false) return
-  // libp2p stores each failure and tries the next address: without a wait nothing else would run meanwhile
+  // libp2p records each failure and tries the next address, which would starve the event loop without a delay.
   await delay(REFUSAL_MS)
   throw new Error(hasFiles ? 'its host was dialled too often, or is only a name' : 'this node has too many files open')
 }
@@ -182,7 +182,7 @@ function boundedTcp(
     }
     const createListener = transport.createListener.bind(transport)
     transport.createListener = options => {
-      // libp2p's class has this property, its type does not
+      // A libp2p internal missing from its public types.
       const listener = createListener(options) as Listener & { readonly server: Server }
       guardEntrance(listener.server, mayCome, tickets)
       return listener

@@ -8,28 +8,28 @@ import type { Protector } from './protector.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drainTruly, writeWholePackets } from './send-queue.ts'
 
-// libp2p reads the length of a message byte by byte, and takes names of protocols without end. Each byte costs it ten
-// microseconds in which nothing else runs: without these checks, one stranger on a slow line could stop a node.
+// libp2p reads length prefixes byte by byte, at 10 µs each, and accepts unlimited protocol proposals. Without these
+// checks, one attacker on a slow link could stall a node.
 
-/** What each end of a connection says first: there is one encryption to agree on. */
+/** The fixed first bytes from each side, since Noise is the only encryption. */
 const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
-/** Until the handshake is done. What comes with its end is decrypted before anything counts it. Nodes send a tenth. */
+/** Limit until the handshake completes, since data sent with its end is decrypted unmetered. Nodes send a tenth. */
 const HANDSHAKE_BYTES = 8 * 1024
-/** The same for pieces, as each takes microseconds however short it is. Nodes send far fewer. */
+/** The same for fragments, which cost microseconds each regardless of size. */
 const HANDSHAKE_PIECES = 512
 const SECURED = new WeakMap<MessageStream, string>()
 
-/** The peer that has shown its key on a connection. libp2p does not tell a muxer. */
+/** The authenticated peer of a connection, which libp2p does not pass to the muxer. */
 export function securedPeer(connection: MessageStream): string | undefined {
   return SECURED.get(connection)
 }
 
-/** How connections are encrypted; those that do not begin as nodes do are ended. */
+/** Connection encryption options. Aborts connections with an unexpected preamble. */
 export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connectionProtector' | 'connectionEncrypters'> {
   return {
     connectionProtector: () => ({
       protect: async (connection, options) => {
-        // it has one of these properties, its type does not: the first when it leads through a relay
+        // libp2p internals: `stream` for a relayed connection, otherwise `socket`.
         const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
         if (stream !== undefined) carriesConnection(stream)
         if (socket !== undefined) {
@@ -37,7 +37,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
           drainTruly(connection)
           writeWholePackets(connection)
         }
-        // in a private network only those who have its key can begin in the right way
+        // In a private network, only holders of the key can produce the preamble.
         return opened(connection, await protector?.(connection, options?.signal))
       }
     }),
@@ -48,8 +48,8 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
           const secure = encrypter[way].bind(encrypter)
           encrypter[way] = async (connection, options) => {
             const secured = await secure(connection, options)
-            // without it both would agree on one in the way that costs so much
-            if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer names no multiplexer')
+            // Require early muxer negotiation; the multistream-select fallback is expensive.
+            if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer offered no multiplexer')
             SECURED.set(connection, secured.remotePeer.toString())
             return secured
           }
@@ -61,22 +61,22 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
 }
 
 /**
- * libp2p forgets a connection that the peer has closed, while its socket waits until all is sent. If the peer reads no
- * more that is for good, and a node with enough of those takes no connection. Also where nothing waits here, the system
- * can have megabytes, and keep them for minutes.
+ * Resets a socket when the peer half-closes. libp2p forgets the connection, but if the peer stops reading the socket
+ * lingers indefinitely and counts against the connection limit. The kernel can also hold megabytes of send buffer for
+ * minutes.
  */
 function dropUnsent(connection: MessageStream, socket: Socket): void {
-  // libp2p's class has this method, its type does not. It knows which sockets cannot be reset
+  // A libp2p internal that handles sockets which cannot be reset.
   socket.once('end', () => (connection as MessageStream & { readonly sendReset: () => void }).sendReset())
 }
 
-/** libp2p's classes have this method, their types do not. */
+/** A libp2p internal missing from its public types. */
 interface Receiver {
   onData: (data: Uint8Array | Uint8ArrayList) => void
 }
 
 function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8Array): MessageStream {
-  // libp2p's class has this property, its type does not
+  // `readBuffer` is a libp2p internal.
   const receiver = connection as MessageStream & Receiver & { readonly readBuffer: Uint8ArrayList }
   const take = receiver.onData.bind(receiver)
   let [seen, pieces] = [0, 0]
@@ -88,21 +88,21 @@ function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8
   receiver.onData = came => {
     const data = decrypt?.(came.subarray()) ?? came
     if (SECURED.has(connection) || isRight(data.subarray())) take(data)
-    else connection.abort(new PeerFault('MISBEHAVED', 'it does not begin as nodes do'))
+    else connection.abort(new PeerFault('MISBEHAVED', 'invalid connection preamble'))
   }
-  // what came right behind the message of a relay, or the nonce of a private network, is here already
+  // Replay data that arrived together with the relay message or the private network nonce.
   const early = receiver.readBuffer.slice()
   receiver.readBuffer.consume(early.length)
   receiver.onData(early)
   return connection
 }
 
-/** Names that a peer may try on one stream. */
+/** Protocol proposals per stream. */
 const MOST_NAMES = 8
 const LENGTH_BYTES = 4
-/** Of a message. From a relay libp2p would take megabytes, and look at every address. The DHT has its own limits. */
+/** libp2p would accept megabytes from a relay and parse every address. The DHT has its own limits. */
 const MOST_BYTES = 16 * 1024
-/** Protocols of libp2p itself, with how many messages are read in its way. Ours read theirs themselves. */
+/** How many length-prefixed messages libp2p reads in each built-in protocol. Ours do their own framing. */
 const MESSAGES: Readonly<Record<string, number>> = {
   '/ipfs/id/1.0.0': Infinity,
   '/ipfs/id/push/1.0.0': Infinity,
@@ -111,19 +111,19 @@ const MESSAGES: Readonly<Record<string, number>> = {
   '/libp2p/circuit/relay/0.2.0/stop': 1
 }
 
-/** All that may come on a stream of these protocols. An answer of the DHT can name many peers. */
+/** Total bytes per built-in protocol stream. A DHT response can list many peers. */
 const STREAM_BYTES = { dht: 512 * 1024, other: 2 * MOST_BYTES } as const
-/** libp2p waits no longer for an answer. */
+/** libp2p's longest response timeout. */
 const STREAM_MS = 60_000
 const CARRIERS = new WeakSet<Stream>()
 
-/** For what is still on its way when one end of a relayed connection has closed it. */
+/** Grace period for in-flight data after one side closes a relayed connection. */
 const LAST_MS = 2000
 
 /**
- * From now on a stream of a relay is read as a connection, and may last until one end closes that. libp2p would then
- * wait without end for the rest to be read, and no limit counts such a connection.
- * @param onward at the relay: the stream to the other end
+ * Marks a relay stream as carrying a connection, exempt from stream limits. Aborts it shortly after either side
+ * closes, since libp2p would keep it, unaccounted, until the rest is read.
+ * @param onward on the relay, the stream to the other side
  */
 export function carriesConnection(stream: Stream, onward: Stream = stream): void {
   CARRIERS.add(stream)
@@ -135,11 +135,11 @@ export function carriesConnection(stream: Stream, onward: Stream = stream): void
 }
 
 /**
- * Bounds the size and time of a stream of libp2p itself. That leaves one open when it is done with it, and keeps
- * megabytes of what still comes there for as long as the peer likes.
+ * Limits the size and lifetime of built-in protocol streams. libp2p leaves them open after use and buffers megabytes
+ * of further input indefinitely.
  */
 function endInTime(stream: Stream & Receiver): void {
-  // each is libp2p's until its protocol is agreed on, which a peer that reads nothing can put off
+  // Also covers protocol negotiation, which a peer can prolong by not reading.
   const isBounded = (): boolean =>
     stream.protocol === '' || (Object.hasOwn(MESSAGES, stream.protocol) && !CARRIERS.has(stream))
   const take = stream.onData.bind(stream)
@@ -156,13 +156,13 @@ function endInTime(stream: Stream & Receiver): void {
   stream.addEventListener('close', () => clearTimeout(timer), { once: true })
 }
 
-/** The first two lines of a peer that was asked for a protocol; what follows is in that. */
+/** A multistream-select response has two lines; protocol data follows. */
 const ANSWER_LINES = 2
 
 /**
- * Ends a stream that would keep libp2p busy with lengths and names, or fill its memory.
- * @param onBytes told how much there is for libp2p to read, before it does
- * @param asked the protocol that this node opens the stream for
+ * Aborts a stream that would exhaust CPU or memory with length prefixes or protocol proposals.
+ * @param onBytes called before libp2p parses that many bytes
+ * @param asked the protocol of an outbound stream
  */
 export function checkMessages(stream: Stream, onBytes: (count: number) => void, asked = ''): void {
   const receiver = stream as Stream & Receiver
@@ -170,7 +170,7 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
   const take = receiver.onData.bind(receiver)
   const lengths = new Lengths()
   let [names, messages, protocol] = [0, 0, '']
-  // to put `take` back would also remove what a relay has set in front of this
+  // Use a flag: restoring `take` would also remove a wrapper added by the relay.
   let isOver = false
   receiver.onData = data => {
     if (isOver) return take(data)
@@ -191,15 +191,15 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
     }
     onBytes(data.byteLength)
     if (names <= MOST_NAMES && lengths.areValid) take(data)
-    else stream.abort(new PeerFault('MISBEHAVED', 'what came is no message'))
+    else stream.abort(new PeerFault('MISBEHAVED', 'invalid length prefix or too many protocol proposals'))
   }
 }
 
-/** Follows messages that each have their length before them, as a varint. */
+/** Tracks the boundaries of varint-length-prefixed messages. */
 class Lengths {
   #bytes = 0
   #length = 0
-  /** of the message */
+  /** remaining bytes of the current message */
   #left = 0
 
   get isStart(): boolean {
@@ -214,7 +214,7 @@ class Lengths {
     return this.#bytes < LENGTH_BYTES
   }
 
-  /** Returns where it goes on. */
+  /** Returns the next offset to read. */
   read(piece: Uint8Array, at: number): number {
     if (this.#left > 0 || !this.areValid) {
       const end = this.areValid ? Math.min(piece.length, at + this.#left) : piece.length

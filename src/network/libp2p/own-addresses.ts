@@ -9,28 +9,28 @@ interface Components {
   readonly transportManager: TransportManager
 }
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals missing from its public types. */
 interface Announcing {
   readonly transportAddresses: { get: (address: Multiaddr, ttl: number) => NodeAddress }
   readonly _updatePeerStoreAddresses: () => void
 }
 
 /**
- * The addresses of this node, and which of them peers are told. libp2p tells peers a public address only once it is
- * confirmed, every other at once.
+ * This node's addresses and which are announced. libp2p announces a public address only once confirmed, and others
+ * immediately.
  */
 export class OwnAddresses {
   readonly #components: Components
   #disproven: ReadonlySet<string> = new Set()
-  /** Where peers say that they see this node. libp2p would keep all that a stranger ever named. */
+  /** Addresses observed by peers. Kept here because libp2p would retain every one ever reported. */
   #seen: readonly Multiaddr[] = []
 
   constructor(components: Components) {
     this.#components = components
     const { transportAddresses } = components.addressManager as AddressManager & Announcing
     const get = transportAddresses.get.bind(transportAddresses)
-    // one at a relay counts while it is listened on. libp2p would note that for good, and by host and port alone: a
-    // relay could name those of another, or of this node, and take them with it when it leaves
+    // A circuit address is valid while we listen on it. libp2p tracks this permanently by host and port, so a relay
+    // could claim another relay's endpoint, or ours, and invalidate it by leaving.
     transportAddresses.get = (address, ttl) =>
       isRelayed(address)
         ? { multiaddr: address, verified: true, type: 'transport', expires: Date.now() + ttl }
@@ -38,15 +38,15 @@ export class OwnAddresses {
   }
 
   /**
-   * For a person to choose from: listened on, announced, through a relay, and seen by peers.
-   * @param options.isSure without those that peers have seen: a stranger can name one of theirs
+   * All addresses, for display: listening, announced, relayed and observed.
+   * @param options.isSure omit observed addresses, which peers can forge
    */
   all({ isSure = false } = {}): string[] {
     const all = [...this.#known(), ...(isSure ? [] : this.#seen)]
     return [...new Set(all.map(address => this.#withId(address).toString()))]
   }
 
-  /** With a TCP port of this machine. */
+  /** Direct TCP addresses. */
   listening(): Multiaddr[] {
     return this.#known().filter(address => !isRelayed(address) && endpointOf(address) !== undefined)
   }
@@ -60,7 +60,7 @@ export class OwnAddresses {
     await this.#components.transportManager.listen([multiaddr(address)])
   }
 
-  /** Tells peers the addresses that one of them could dial; replaces the list of the call before. */
+  /** Announces addresses that a peer dialled successfully, replacing the previous list. */
   confirm(addresses: readonly string[]): void {
     const addressManager = this.#components.addressManager as AddressManager & Announcing
     const own = new Set(this.listening().map(dialTargetOf))
@@ -74,13 +74,13 @@ export class OwnAddresses {
     addressManager._updatePeerStoreAddresses()
   }
 
-  /** No longer tells peers these addresses, which could not be dialled; replaces the list of the call before. */
+  /** Stops announcing unreachable addresses, replacing the previous list. */
   withdraw(addresses: readonly string[]): void {
     this.#disproven = new Set(addresses.map(address => dialTargetOf(multiaddr(address))))
     for (const address of addresses) this.#components.addressManager.removeObservedAddr(multiaddr(address))
   }
 
-  /** libp2p's filter for the addresses it tells peers. */
+  /** libp2p's `announceFilter`. */
   announced(addresses: Multiaddr[]): Multiaddr[] {
     return [
       ...addresses.filter(address => isRelayed(address) || !this.#disproven.has(dialTargetOf(address))),

@@ -3,15 +3,15 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { MemoryDatastore } from 'datastore-core'
 import type { Key, Pair, Query } from 'interface-datastore'
 
-// Bounds for what libp2p remembers of peers: strangers say any number of things about themselves and others.
+// Limits for libp2p's peer store, which untrusted peers can fill with claims about themselves and others.
 
-/** Addresses, and names of protocols, taken from one message about a peer. */
+/** Addresses and protocols accepted per update. */
 const MOST_ADDRESSES = 32
 const MOST_PROTOCOLS = 64
-/** Addresses kept of one peer. A question to the DHT has those of dozens of peers read again. */
+/** Addresses stored per peer. Each DHT request reparses those of dozens of peers. */
 const KEPT_ADDRESSES = 2 * MOST_ADDRESSES
 
-/** Bounds what libp2p does with the addresses of a peer: it compares each new one with all that it knows. */
+/** Caps a peer's addresses, which libp2p deduplicates in quadratic time. */
 export function keepFewAddresses(store: PeerStore): void {
   for (const name of ['save', 'patch', 'merge'] as const) {
     const change = store[name].bind(store)
@@ -24,9 +24,9 @@ export function keepFewAddresses(store: PeerStore): void {
       if (!(error instanceof RecordTooLong)) throw error
     })
     if (merged !== undefined && (multiaddrs === undefined || merged.addresses.length <= KEPT_ADDRESSES)) return merged
-    // strangers say where others are: the latest addresses replace what they have piled up
+    // Anyone can add addresses for a peer, so on overflow the newest replace the rest.
     const patched = await store.patch(peer, { multiaddrs: multiaddrs ?? [] }, options)
-    // those must not leave the rest without room: libp2p ends a stream whose protocol it cannot note
+    // Retry now that there is space: libp2p aborts a stream whose protocol it cannot record.
     return multiaddrs === undefined ? await merge(peer, data, options) : patched
   }
 }
@@ -34,18 +34,18 @@ export function keepFewAddresses(store: PeerStore): void {
 const NOTE_EVERY_MS = 60_000
 
 /**
- * libp2p notes the protocol of each new stream, and for that reads and writes all addresses of the peer: a stranger can
- * make that take many times what a stream counts. Peers say themselves what they can do, so now and then is enough to
- * keep their records.
+ * libp2p rewrites the whole peer record to note each new stream's protocol, which an attacker can make far more
+ * expensive than the stream is charged. Identify reports protocols anyway, so an occasional write suffices to keep the
+ * record.
  */
 export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
-  // each connection has an object of its own for its peer
+  // Each connection has its own PeerId object.
   const notedAt = new WeakMap<PeerId, number>()
   const merge = store.merge.bind(store)
   store.merge = async (peer, data, options) => {
     if (Object.keys(data).join() === 'protocols' && !peer.equals(self)) {
       const now = performance.now()
-      // libp2p does not look at the answer
+      // libp2p ignores the return value.
       if (now - (notedAt.get(peer) ?? -Infinity) < NOTE_EVERY_MS) return { id: peer } as Peer
       notedAt.set(peer, now)
     }
@@ -56,15 +56,15 @@ export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
 const RENEW_EVERY_MS = 15 * 60_000
 
 /**
- * libp2p forgets an address an hour after it first saw it, even of a peer that is still there: the directory would lose
- * its coordinators. Here the hour begins again whenever a peer identifies itself, and while it is connected.
+ * libp2p expires an address an hour after first seeing it, even for a connected peer, so the DHT would lose its
+ * coordinators. This refreshes the TTL on identify and while connected.
  */
 export function renewAddresses(node: Libp2p): void {
   const store = node.peerStore
   const patch = store.patch.bind(store)
   store.patch = async (peer, data, options) => {
     if (data.addresses === undefined) return await patch(peer, data, options)
-    // both queue for the record's lock at once, so that no reader comes between them
+    // Queue both for the record lock together, so that no reader sees the empty list.
     const [, renewed] = await Promise.all([patch(peer, { addresses: [] }, options), patch(peer, data, options)])
     return renewed
   }
@@ -72,7 +72,7 @@ export function renewAddresses(node: Libp2p): void {
     await store.patch(peer, { addresses: (await store.get(peer)).addresses })
   }
   node.addEventListener('start', () => {
-    // it fails where the record has made room for others, and then has nothing to renew
+    // Fails harmlessly for an evicted record.
     const timer = setInterval(() => void Promise.allSettled(node.getPeers().map(renew)), RENEW_EVERY_MS).unref()
     node.addEventListener('stop', () => clearInterval(timer), { once: true })
   })
@@ -89,32 +89,32 @@ function withFewAddresses({ multiaddrs, addresses, protocols, ...rest }: PeerDat
   }
 }
 
-/** libp2p sorts names by the rules of a language. Two long ones of combining marks take a tenth of a second. */
+/** libp2p sorts protocols by locale; comparing two long strings of combining marks takes 100 ms. */
 function isPlainName(protocol: string): boolean {
   return /^[!-~]{1,128}$/.test(protocol)
 }
 
-/** A host, its port, and a peer there that may be a relay. */
+/** Host, port and peer id, optionally through a relay. */
 const DIALABLE = /^\/(ip[46]|dns\w*)\/[\w.:-]{1,253}(\/tcp\/\d+)?(\/p2p\/\w{1,64})?(\/p2p-circuit(\/p2p\/\w{1,64})?)?$/
 
-/** Others are of no use here, and can have a hundred parts that are read again with each question. */
+/** Other addresses are unusable and may have 100 components, reparsed on each request. */
 function isKept(address: Multiaddr): boolean {
-  // libp2p reads the text of an address again, where a name with slashes becomes parts that make it throw
+  // libp2p reparses the text form, and throws if a value contains slashes.
   return DIALABLE.test(address.toString()) && !address.getComponents().some(({ value = '' }) => value.includes('/'))
 }
 
 class RecordTooLong extends Error {}
 
-/** Longest record about a stranger, or from one. */
+/** Maximum size of an untrusted record. */
 const RECORD_BYTES = 16 * 1024
 
-/** The latest records about strangers, or from them, in memory. */
+/** An in-memory store that evicts the least recently written record. */
 export class BoundedDatastore extends MemoryDatastore {
   readonly #max: number
   readonly #own: string | undefined
   readonly #order = new Map<string, Key>()
 
-  /** @param own the key of this node's own record, which stays */
+  /** @param own the key of this node's record, which is never evicted */
   constructor(max: number, own?: string) {
     super()
     this.#max = max
@@ -135,7 +135,7 @@ export class BoundedDatastore extends MemoryDatastore {
     return super.put(...args)
   }
 
-  /** The library's own way takes milliseconds for each question of a stranger: it makes a key of every record. */
+  /** The base implementation constructs a Key for every record, costing milliseconds per untrusted request. */
   override *_all({ prefix = '' }: Query): Generator<Pair> {
     for (const [text, key] of this.#order)
       if (text.startsWith(prefix)) yield { key, value: super.get(key) as Uint8Array }

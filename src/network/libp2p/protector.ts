@@ -3,14 +3,14 @@ import type { MessageStream } from '@libp2p/interface'
 import { byteStream } from '@libp2p/utils'
 import { deadline } from '../../util/deadline.ts'
 
-/** Has a connection of a private network encrypt all that is sent on it. Resolves with what decrypts all that comes. */
+/** Encrypts a connection's output for a private network. Resolves with the function that decrypts its input. */
 export type Protector = (connection: MessageStream, signal?: AbortSignal) => Promise<(data: Uint8Array) => Uint8Array>
 const HANDSHAKE_MS = 5_000
 const NONCE_BYTES = 24
 
 /**
- * Each direction of a connection has a key of its own, to which both ends add: nothing that was overheard can be said
- * again, or said back. libp2p's own layer keeps memory of each connection, and fails for good after some thousands.
+ * Derives a key per direction from both sides' nonces, which prevents replay and reflection. Replaces libp2p's pnet,
+ * which leaks memory per connection and fails permanently after a few thousand.
  */
 export function protectorOf(key: Uint8Array): Protector {
   return async (connection, signal = deadline(HANDSHAKE_MS)) => {

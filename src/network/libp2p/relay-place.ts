@@ -10,21 +10,21 @@ import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import { finish, framed, StreamReader, toError, write } from '../stream-io.ts'
 
 const ANSWER = { ms: 5000, bytes: 16 * 1024 } as const
-/** Within the time of a reservation, so that a relay may be busy now and then. */
+/** Renewal attempts per reservation lifetime, to tolerate a busy relay. */
 const RENEWALS = 6
-/** Addresses of this node at one relay. Others try eight, and must not find only those of one. */
+/** Addresses announced per relay. Peers try eight, which must span several relays. */
 const MOST_ADDRESSES = 2
-/** Of those that a relay names. An answer has room for so many that they would take a fifth of a second. */
+/** Addresses parsed per response. A full response would take 200 ms. */
 const LOOKED_AT = 32
 
 export type OnNotRenewed = (relay: string, why: Error) => void
 
 /**
- * A reservation at one relay, which ends with its connection. In libp2p's own store one can outlast that for weeks, and
- * the answer of one relay makes it forget the questions that wait for others.
+ * A relay reservation tied to its connection. In libp2p's own store a reservation can outlive it by weeks, and one
+ * relay's response drops the requests queued for others.
  */
 export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Listener {
-  /** undefined before the relay has given the place, and after its end. `expires`: milliseconds since the epoch */
+  /** set while the reservation is active; `expires` is in epoch milliseconds */
   held: { readonly connection: Connection; readonly expires: number } | undefined
   readonly #connections: Pick<ConnectionManager, 'openConnection'>
   readonly #onNotRenewed: OnNotRenewed
@@ -33,12 +33,12 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
   #timer: NodeJS.Timeout | undefined
   readonly #end = (): void => {
     if (this.#stop.signal.aborted) return
-    this.#stop.abort(new Error('the place at the relay has ended'))
+    this.#stop.abort(new Error('the relay reservation has ended'))
     clearInterval(this.#timer)
     this.held?.connection.removeEventListener('close', this.#end)
     this.held = undefined
     this.#addresses = []
-    // not while libp2p goes through its listeners to close them: it would skip one
+    // Deferred, or libp2p would skip a listener while iterating to close them.
     queueMicrotask(() => this.safeDispatchEvent('close'))
   }
 
@@ -72,7 +72,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
   }
 
   updateAnnounceAddrs(): void {
-    // all come from the relay
+    // All addresses come from the relay.
   }
 
   async close(): Promise<void> {
@@ -92,7 +92,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
   }
 }
 
-/** Resolves with the addresses that the relay names as its own. */
+/** Requests a reservation and returns the relay's advertised addresses. */
 async function askForPlace(connection: Connection, stop: AbortSignal): Promise<readonly Uint8Array[]> {
   const signal = deadline(ANSWER.ms, stop)
   const stream = await connection.newStream(RELAY_V2_HOP_CODEC, { signal })
@@ -100,7 +100,7 @@ async function askForPlace(connection: Connection, stop: AbortSignal): Promise<r
     const reader = new StreamReader(stream, ANSWER.bytes)
     await write(stream, framed(HopMessage.encode({ type: HopMessage.Type.RESERVE })), signal)
     const answer = HopMessage.decode((await reader.readMessage(ANSWER.bytes, signal)) ?? new Uint8Array())
-    if (answer.status !== Status.OK) throw new Error(`the relay refuses: ${answer.status ?? 'it does not say why'}`)
+    if (answer.status !== Status.OK) throw new Error(`the relay refuses: ${answer.status ?? 'no status given'}`)
     await finish(stream, signal)
     return answer.reservation?.addrs.slice(0, LOOKED_AT) ?? []
   } catch (error) {
@@ -109,7 +109,7 @@ async function askForPlace(connection: Connection, stop: AbortSignal): Promise<r
   }
 }
 
-/** First where this node has reached the relay, then what that names and can be reached from as far. */
+/** The address we reached the relay at, then its advertised addresses of the same scope. */
 function addressesAt({ remoteAddr, remotePeer }: Connection, named: readonly Uint8Array[]): Multiaddr[] {
   const places = new Set([remoteAddr.bytes, ...named].flatMap(bytes => placeOf(bytes, remotePeer.toString()) ?? []))
   const all = [...places].map(place => `${place}/p2p/${remotePeer.toString()}/p2p-circuit`)
@@ -124,7 +124,7 @@ function addressesAt({ remoteAddr, remotePeer }: Connection, named: readonly Uin
     .map(address => multiaddr(address))
 }
 
-/** A host and port of a relay; undefined for other addresses. libp2p throws for many, where nothing catches it. */
+/** The relay's host and port, or undefined for other addresses, many of which cause uncaught errors in libp2p. */
 function placeOf(bytes: Uint8Array, relay: string): string | undefined {
   try {
     const [, place, id = relay] = PLACE.exec(multiaddr(bytes).toString()) ?? []

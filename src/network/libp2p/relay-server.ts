@@ -27,7 +27,7 @@ const makeRelayServer = circuitRelayServer({
   }
 })
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals missing from its public types. */
 interface RelayServer {
   readonly reservationStore: {
     reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string }
@@ -38,10 +38,10 @@ interface RelayServer {
   readonly stopHop: (to: { readonly connection: Connection }, options: unknown) => Promise<Stream | undefined>
 }
 
-/** Serves as a relay for nodes that cannot be dialled, within the relay limits. */
+/** A circuit relay server with per-host limits and backpressure. */
 export function relayServer(components: CircuitRelayServerComponents): CircuitRelayService {
   const server = makeRelayServer(components) as CircuitRelayService & RelayServer
-  // the one of the class, which can be called for another object
+  // The unbound prototype method, so that it can be called with another `this`.
   const { onHop } = Object.getPrototypeOf(server) as RelayServer
   timeReservations(server)
   const reserve = server.reservationStore.reserve.bind(server.reservationStore)
@@ -52,16 +52,16 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     )
     if (host !== undefined && others.filter(other => other.host === host).length >= LIMITS.relayReservationsPerSubnet)
       return { status: 'RESERVATION_REFUSED' }
-    // else eight hosts could keep all others from this relay
+    // Evict when full, or eight hosts could monopolize the relay.
     const last = others.length >= LIMITS.relayReservations ? givingWayTo(host, others) : undefined
     if (last !== undefined) {
       server.reservationStore.removeReservation(last)
-      // that is how it learns of it
+      // Disconnecting is how the peer learns of the eviction.
       for (const connection of components.connectionManager.getConnections(last))
-        connection.abort(new Error('this relay is full, and others have fewer places here'))
+        connection.abort(new Error('the relay is full and this host holds the most reservations'))
     }
     const answer = reserve(peer, address)
-    // libp2p keeps that of the first connection
+    // libp2p would keep the first connection's address.
     Object.assign(server.reservations.get(peer) ?? {}, { addr: address })
     return answer
   }
@@ -75,9 +75,9 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     for (const slowest of memory.evict(LIMITS.relayMemoryBytes, 'oldest'))
       slowest.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
   }
-  /** the site that asked for each stream to a node */
+  /** the subnet that requested each stop stream */
   const askedBy = new WeakMap<Stream, string>()
-  // libp2p takes the oldest connection to a peer: that may be dead, or a stranger may be passing it on
+  // libp2p picks the oldest connection to a peer, which may be dead or proxied by an attacker.
   const reservedOn = (oldest: Connection): Connection =>
     components.connectionManager
       .getConnections(oldest.remotePeer)
@@ -86,15 +86,15 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const host = publicNetwork(connection.remoteAddr)
     const now = performance.now()
     if (host !== undefined && !asked.of(host, now).tryTake(now))
-      return stream.abort(new Error('the peers of one host ask this relay too often'))
-    // libp2p can miss the end of a stream, and then keeps both connections for hours, or until this aborts
+      return stream.abort(new Error('per-host relay request rate exceeded'))
+    // libp2p can miss a stream's close and then retains both connections for hours, unless this aborts.
     const over = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (to, options) => {
       if (host !== undefined && hopsOf(components, host) > LIMITS.relayConnectionsPerSubnet) return undefined
       const onward = reservedOn(to.connection)
       const site = host ?? connection.remotePeer.toString()
       const taken = onward.streams.flatMap(one => (askedBy.has(one) ? { host: askedBy.get(one), one } : []))
-      // else one host could keep even the machines of its owner from a node
+      // Evict when full, or one host could lock even the owner's machines out of a node.
       if (taken.length >= LIMITS.relayConnectionsTo)
         givingWayTo(site, taken)?.abort(new Error('other hosts have fewer connections to this node'))
       const other = await server.stopHop({ ...to, connection: onward }, options)
@@ -117,7 +117,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   return server
 }
 
-/** Of places that are all taken, the latest of the host that has most; undefined where that is no fairer. */
+/** Picks the newest slot of the host that holds the most; undefined if evicting it would be no fairer. */
 function givingWayTo<T>(
   newcomer: string | undefined,
   places: readonly { readonly host: string | undefined; readonly one: T }[]
@@ -130,8 +130,8 @@ function givingWayTo<T>(
 }
 
 /**
- * Gives each reservation a timer that ends with it. That of libp2p keeps the connection that asked, with all that it
- * has sent, for half an hour: also when the connection is gone, and the reservation too.
+ * Gives each reservation a timer that is cleared with it. libp2p's timer retains the requesting connection and its
+ * buffers for 30 minutes, even after both are gone.
  */
 function timeReservations({ reservations, reservationStore: store }: CircuitRelayService & RelayServer): void {
   const [reserve, remove] = [store.reserve.bind(store), store.removeReservation.bind(store)]
@@ -141,7 +141,10 @@ function timeReservations({ reservations, reservationStore: store }: CircuitRela
     const reservation = reservations.get(peer)
     if (isNew && reservation !== undefined) {
       reservation.signal.clear()
-      const { signal, progress, close } = new Watchdog(LIMITS.relayReservationMs, () => new Error('it has ended'))
+      const { signal, progress, close } = new Watchdog(
+        LIMITS.relayReservationMs,
+        () => new Error('the reservation expired')
+      )
       signal.addEventListener('abort', () => remove(peer))
       expectManyListeners(signal)
       reservation.signal = Object.assign(signal, { reset: progress, clear: close })
@@ -154,7 +157,7 @@ function timeReservations({ reservations, reservationStore: store }: CircuitRela
   }
 }
 
-/** The streams on which the peers of a host ask this relay, or are relayed. */
+/** Counts a host's inbound hop streams: pending requests and active circuits. */
 function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: string): number {
   return connectionManager
     .getConnections()
@@ -163,8 +166,8 @@ function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: strin
 }
 
 /**
- * libp2p sets the same reader twice on the stream of the end that asked, and takes from the first only. The second
- * would keep all that is passed on, until the connection ends.
+ * libp2p attaches the same reader twice to the source stream and consumes only the first. The second would buffer all
+ * relayed data until the connection closes.
  */
 function readOnce(stream: Stream): void {
   const listen = stream.addEventListener.bind(stream)
@@ -172,7 +175,7 @@ function readOnce(stream: Stream): void {
   stream.addEventListener = (...args: Parameters<typeof listen>) => {
     const [type, listener] = args
     if (type === 'message' && typeof listener === 'function') {
-      // each is made by itself, so only their text shows it
+      // They are distinct closures, so compare their source.
       if (readers.has(listener.toString())) return
       readers.add(listener.toString())
     }
@@ -180,7 +183,7 @@ function readOnce(stream: Stream): void {
   }
 }
 
-/** What a piece that waits takes beside its bytes: a peer can send them one by one. */
+/** Heap overhead per queued buffer; a peer can send single bytes. */
 const PIECE_BYTES = 512
 
 function memoryOf(data: StreamMessageEvent['data']): number {
@@ -188,8 +191,8 @@ function memoryOf(data: StreamMessageEvent['data']): number {
 }
 
 /**
- * Has one end of a relayed connection wait while the other does not read. libp2p would keep all that it sends.
- * @param onMemory told what that takes, bytes
+ * Pauses one side of a circuit while the other does not read; libp2p would buffer without limit.
+ * @param onMemory reports the buffered bytes
  */
 function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): void {
   let waiting = 0
@@ -199,7 +202,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
   }
   to.addEventListener('close', ({ error }) => {
     onMemory(0)
-    // what it has sent can go nowhere
+    // Its data can no longer be delivered.
     if (error !== undefined) from.abort(error)
   })
   const adjust = (): void => {
@@ -214,7 +217,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (waiting > LIMITS.relayUnreadBytes) adjust()
     report()
   }
-  // what comes before somebody listens is kept by the stream: so this listener must not be the first
+  // The stream flushes buffered data to its first listener, so ours must be added second.
   const listen = from.addEventListener.bind(from)
   from.addEventListener = (...args: Parameters<typeof listen>) => {
     listen(...args)
@@ -228,23 +231,23 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     waiting -= memoryOf(data)
     if (from.readStatus === 'paused') adjust()
     report()
-    // in one piece: libp2p goes through all that wait each time there may be room
+    // Send one contiguous buffer: libp2p walks all queued buffers on every drain.
     return send(data.subarray())
   }
 }
 
-/** libp2p's class has these methods, its type does not. */
+/** libp2p internals missing from its public types. */
 interface Receiver {
   onData: (data: StreamMessageEvent['data']) => void
   onRemoteCloseWrite: () => void
 }
 
-/** A piece of this size waits for no others. */
+/** This much data is forwarded without further coalescing. */
 const LONG_PIECE_BYTES = 16 * 1024
 
 /**
- * Makes one piece of all that comes on a stream at once, or before its sender's turn. To pass one on takes many times
- * what the sender is charged, and the other end counts each against this relay, and so against all who come through it.
+ * Coalesces data that arrives together or while the sender is rate-limited. Forwarding a fragment costs far more than
+ * the sender is charged, and the receiver charges it to this relay, and thus to all its users.
  */
 function joinPieces(stream: Stream, share: Share): void {
   const receiver = stream as Stream & Receiver
@@ -252,10 +255,10 @@ function joinPieces(stream: Stream, share: Share): void {
   const pieces = new ByteQueue()
   const pass = (): void => {
     try {
-      // a copy: a piece keeps the packet that it came in, which can be larger
+      // Copy, since a slice would pin its whole packet.
       if (pieces.length > 0) take(new Uint8Array(pieces.takeAll()))
     } catch (error) {
-      // the sender is beyond its share of the processor, and in a timer nothing else catches that
+      // The sender exceeded its CPU share, and nothing else catches errors in a timer.
       stream.abort(toError(error))
     }
   }

@@ -10,32 +10,32 @@ export function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
 }
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals missing from its public types. */
 interface WithReservations {
   readonly reservationStore: { hasReservation: (peer: PeerId) => boolean }
   onStop: StreamHandler
 }
 
-/** So long a relay may still count a connection that was closed. */
+/** How long a relay may still count a closed connection. */
 const CLOSING_MS = 3000
 
 const nothing = (): void => undefined
 
-/** Dials through relays, and knows which listeners are theirs. */
+/** Dials through relays and tracks this node's reservations. */
 export class RelayTransport {
   onNotRenewed: OnNotRenewed = nothing
   readonly #places = new Set<RelayPlace>()
-  /** the connections that strangers have this node keep, or open, by their relay */
+  /** open or pending relayed connections to untrusted peers */
   readonly #ofStrangers = new Set<{ readonly relay: string }>()
   readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
 
-  /** @param countDial rejects when there were too many through the host of a relay */
+  /** @param countDial rejects when the dial rate for the relay's host is exceeded */
   constructor(countDial: (address: Multiaddr, options: object) => Promise<void>) {
     this.#countDial = countDial
   }
 
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
-    // `RelayKeeper` chooses relays. libp2p would remember for good each key that says it is one
+    // `RelayKeeper` chooses relays. libp2p's discovery would remember every self-declared relay forever.
     const transport = circuitRelayTransport({
       maxInboundStopStreams: LIMITS.relayConnectionsTo,
       discoveryFilter: { has: () => true, add: nothing, remove: nothing }
@@ -43,22 +43,22 @@ export class RelayTransport {
     transport.reservationStore.hasReservation = peer => this.reservationEnd(peer.toString()) !== undefined
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
-      // libp2p would take any peer that asks as its relay. One that came through another would use up all of that
+      // libp2p would accept any peer as a relay, and a nested one could exhaust the outer relay's limits.
       if (this.held().some(place => place.connection === connection)) await serve(stream, connection)
-      else stream.abort(new Error('this node has asked for no place on this connection'))
+      else stream.abort(new Error('no relay reservation on this connection'))
     }
     const dial = transport.dial.bind(transport)
     transport.dial = async (address, options) => {
       const [relay = '', peer = ''] = String(address).split('/p2p-circuit')
-      // a stranger could pass such a dial on to a peer that is connected, and take the place of that connection
-      if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address does not say who the relay is')
+      // Without an id, an attacker could forward the dial to a connected peer and replace that connection.
+      if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address has no relay peer id')
       const { remoteAddr, remotePeer } = await components.connectionManager.openConnection(multiaddr(relay), options)
       if (isRelayed(remoteAddr)) throw new Error('the relay is behind another')
-      // libp2p uses any connection to the relay, and would believe what a stranger says of where that is
+      // libp2p reuses any connection to the relay but would record the untrusted address, so use the real one.
       const through = multiaddr(`${withId(remoteAddr, remotePeer)}/p2p-circuit${peer}`)
-      // libp2p dials a neighbour in the DHT again as soon as it hangs up, and each time costs a handshake
+      // libp2p redials a DHT neighbour as soon as it disconnects, at the cost of a handshake each time.
       await this.#countDial(through, options)
-      // libp2p takes the oldest connection to the relay: on relayed ones a stranger could build chains without end
+      // libp2p uses the oldest connection to the relay. If that is relayed, an attacker could nest without limit.
       const [oldest] = components.connectionManager.getConnections(remotePeer)
       if (oldest === undefined || isRelayed(oldest.remoteAddr)) throw new Error('the relay is behind another')
       if (isToldDial(options)) return await dial(through, options)
@@ -73,10 +73,10 @@ export class RelayTransport {
     return transport
   }
 
-  /** Strangers get half of what a relay gives this node: else it would lose its place there, or its coordinator. */
+  /** Limits untrusted peers to half our quota at a relay, saving the rest for the reservation and coordinator. */
   async #asStranger(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
     if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= LIMITS.relayConnectionsFrom / 2)
-      throw new Error('enough strangers are connected through its relay')
+      throw new Error('too many untrusted connections through this relay')
     const one = { relay }
     const end = (): void => void this.#ofStrangers.delete(one)
     this.#ofStrangers.add(one)
@@ -92,17 +92,17 @@ export class RelayTransport {
     }
   }
 
-  /** The reservations that this node has. */
+  /** Active reservations. */
   held(): readonly NonNullable<RelayPlace['held']>[] {
     return [...this.#places].flatMap(({ held }) => held ?? [])
   }
 
-  /** Stops to listen on relays, which ends the reservations. */
+  /** Stops listening on relays, dropping the reservations. */
   async closeListeners(): Promise<void> {
     await Promise.all([...this.#places].map(async place => await place.close()))
   }
 
-  /** When the reservation at a relay ends, milliseconds since the epoch; undefined without one. */
+  /** Expiry of the reservation at a relay in epoch milliseconds, if there is one. */
   reservationEnd(relay: string): number | undefined {
     return this.held().find(({ connection }) => connection.remotePeer.toString() === relay)?.expires
   }

@@ -9,8 +9,7 @@ export class Traffic {
   }
 
   /**
-   * Counts at the sockets, below encryption, as an internet provider does. libp2p offers only its metrics for that; the
-   * others are dropped.
+   * Counts raw socket bytes, as an ISP does. libp2p's only hook for that is `Metrics`; other metrics are discarded.
    */
   metrics(): Metrics {
     const nothing = (): undefined => undefined
@@ -32,7 +31,7 @@ export class Traffic {
     } as unknown as Metrics
   }
 
-  /** A listener for messages would take them from the reader of the connection, so this counts what is dispatched. */
+  /** Wraps `dispatchEvent`, since a message listener would consume data meant for the connection's reader. */
   #track(connection: MultiaddrConnection): void {
     const dispatch = connection.dispatchEvent.bind(connection)
     connection.dispatchEvent = (event: Event) => {

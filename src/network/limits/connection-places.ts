@@ -6,36 +6,36 @@ import type { Logger } from '../../util/logger.ts'
 import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
 import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rates.ts'
 
-/** Strangers of all hosts that may be connected. */
+/** Total inbound connections from untrusted peers. */
 const STRANGERS = LIMITS.untrustedConnections
 /**
- * Peers that this node has dealings with, from one site and in all. Those beyond count as strangers: a host can have
- * dealings under any number of keys.
+ * Known peers are capped per subnet and in total, since one host can become known under any number of keys. The excess
+ * counts as untrusted.
  */
 const KNOWN_PER_SITE = LIMITS.knownConnectionsPerSubnet
-/** Strangers that come through one relay: nothing is known of their hosts. A relay has 64 places for a node. */
+/** Untrusted peers per relay, whose real hosts are unknown. A relay allows 64 circuits to a node. */
 const STRANGERS_BY_RELAY = LIMITS.connectionsPerRelay
-/** Strangers that this node has dialled, as the DHT does with all that it hears of. libp2p never hangs up on them. */
+/** Outbound connections to untrusted peers. The DHT dials every peer it learns of, and libp2p never closes them. */
 const DIALLED_STRANGERS = LIMITS.discoveryConnections
-/** Time to say Hello. A node does so on every connection that it opens, also on those for the DHT and for relays. */
+/** Hello timeout. Nodes send one on every connection they open, including DHT and relay connections. */
 const HELLO_MS = LIMITS.helloTimeoutMs
 const WARN_EVERY_MS = 60_000
 
 interface PlacesInit {
   readonly node: Libp2p
-  /** whether this node's owner named a peer; such peers always find a place */
+  /** whether a peer is allowlisted, and so always gets a slot */
   readonly isNamed: (peer: string) => boolean
-  /** whether this node has dealings with a peer */
+  /** whether this node has done work or business with a peer */
   readonly isKnown: (peer: string) => boolean
-  /** whether this node has chosen to stay connected to a peer; the number of those has its own limit */
+  /** whether this node maintains a connection to a peer; these have their own limit */
   readonly isWanted: (peer: string) => boolean
-  /** whether it does so because its owner gave the address; default: for none */
+  /** whether the peer's address is configured; default never */
   readonly isTold?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
 
-/** Shares the connections of this node among its peers, so that no stranger can keep the others out. */
+/** Allocates connection slots so that no untrusted host can lock others out. */
 export class ConnectionPlaces {
   readonly #init: PlacesInit
   readonly #greeted = new WeakSet<Connection>()
@@ -57,7 +57,7 @@ export class ConnectionPlaces {
     this.#init.node.removeEventListener('connection:open', this.#onOpen)
   }
 
-  /** The peer has said Hello on this connection. */
+  /** Records that a Hello arrived on this connection. */
   greeted(connection: Connection): void {
     this.#greeted.add(connection)
   }
@@ -65,24 +65,28 @@ export class ConnectionPlaces {
   #admit(connection: Connection): void {
     const all = this.#init.node.getConnections().filter(isOpen)
     const own = all.filter(isInbound).filter(it => it !== connection && it.remotePeer.equals(connection.remotePeer))
-    // the older ones are more likely to be dead: a peer dials again when its line was lost
-    for (const old of own.slice(0, Math.max(0, own.length + 1 - PER_KEY))) this.#close(old, 'the peer has newer ones')
+    // Close the oldest: a peer redials after losing its link, so those are probably dead.
+    for (const old of own.slice(0, Math.max(0, own.length + 1 - PER_KEY)))
+      this.#close(old, 'the peer has newer connections')
     const strangers = this.#strangers(all.filter(isOpen)).filter(isInbound)
     if (strangers.includes(connection)) {
       const host = hostAt(connection.remoteAddr)
       const most = mostFrom(connection)
       const hosts = strangers.map(({ remoteAddr }) => hostAt(remoteAddr))
       if (hosts.filter(other => other === host).length > most)
-        return this.#close(connection, `${most} strangers from ${host} are connected`)
+        return this.#close(connection, `${most} untrusted peers from ${host} are connected`)
       const site = siteOf(host)
       if (hosts.filter(other => siteOf(other) === site).length > HOSTS_PER_SITE * STRANGERS_PER_HOST)
-        return this.#close(connection, `${HOSTS_PER_SITE * STRANGERS_PER_HOST} strangers from ${site} are connected`)
+        return this.#close(
+          connection,
+          `${HOSTS_PER_SITE * STRANGERS_PER_HOST} untrusted peers from ${site} are connected`
+        )
     }
-    // any number can be too many: a peer that comes with a lease is a stranger again once it gives that back
-    for (const one of tooMany(strangers, connection)) this.#close(one, `${STRANGERS} strangers are connected`)
+    // The excess can be more than one, since a known peer becomes untrusted again when it returns its lease.
+    for (const one of tooMany(strangers, connection)) this.#close(one, `${STRANGERS} untrusted peers are connected`)
     setTimeout(() => {
       if (connection.status === 'open' && !this.#greeted.has(connection))
-        this.#close(connection, `it has not said Hello within ${HELLO_MS / 1000} s`)
+        this.#close(connection, `no Hello within ${HELLO_MS / 1000} s`)
     }, HELLO_MS).unref()
   }
 
@@ -99,15 +103,16 @@ export class ConnectionPlaces {
         spare.push(connection)
         continue
       }
-      // a host can have any number of coordinators found, and each may take megabytes
+      // One host can advertise any number of coordinators, each costing megabytes.
       const site = siteAt(connection)
       const count = (wanted.get(site) ?? 0) + 1
       wanted.set(site, count)
-      if (count > mostAtSite(connection)) this.#close(connection, `${count - 1} strangers at ${site} are connected`)
+      if (count > mostAtSite(connection))
+        this.#close(connection, `${count - 1} untrusted peers at ${site} are connected`)
     }
-    // no warning: this happens all the time in a large network
+    // No warning: this is routine in a large network.
     for (const old of spare.slice(0, -DIALLED_STRANGERS))
-      old.abort(new Error('this node has dialled many others since'))
+      old.abort(new Error('too many outbound discovery connections'))
   }
 
   #strangers(connections: readonly Connection[]): readonly Connection[] {
@@ -118,7 +123,7 @@ export class ConnectionPlaces {
       const peer = remotePeer.toString()
       if (isNamed(peer)) return false
       if (!isKnown(peer)) return true
-      // undefined where many seem to have one address
+      // Undefined for shared addresses.
       const site = publicNetwork(remoteAddr)
       const ofSite = site === undefined ? 0 : (known.get(site) ?? 0)
       if (ofSite >= KNOWN_PER_SITE || all >= LIMITS.knownConnections) return true
@@ -133,7 +138,7 @@ export class ConnectionPlaces {
     const about = { peer: connection.remotePeer.toString(), why }
     const isNews = clock.now() - this.#warnedAt >= WARN_EVERY_MS
     if (isNews) this.#warnedAt = clock.now()
-    log[isNews ? 'warn' : 'debug'](about, 'a connection was closed to keep places for others')
+    log[isNews ? 'warn' : 'debug'](about, 'connection closed to keep slots free')
     connection.abort(new Error(why))
   }
 }
@@ -159,12 +164,12 @@ function mostAtSite(connection: Connection): number {
 }
 
 /**
- * The connections beyond those that strangers may have: each is of the site that then uses most of what it may have,
- * or the new one where its own uses as much. Else twenty hosts could keep all others out.
+ * Yields the connections to evict, each from the subnet using the largest fraction of its quota; the new connection
+ * loses ties. Without eviction, 20 hosts could lock out all others.
  */
 function* tooMany(strangers: readonly Connection[], newest: Connection): Generator<Connection> {
   if (strangers.length <= STRANGERS) return
-  // A multiple of every site's allowance, so that each connection's share of it is an integer.
+  // A multiple of every subnet's quota, so that each connection's share is an integer.
   const scale = STRANGERS_PER_HOST * STRANGERS_BY_RELAY * HOSTS_PER_SITE
   const shares = new Limiter<Connection>()
   for (const connection of strangers) shares.hold(connection, siteAt(connection), scale / mostAtSite(connection))

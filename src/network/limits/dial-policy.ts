@@ -7,44 +7,40 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from '../addresses.ts'
 import { hostAt, HostRates } from './host-rates.ts'
 
-/** addresses of the local network */
+/** LAN addresses remembered. */
 const REMEMBERED = 1024
-/** Addresses of one peer. For each the system is asked for those of this machine. */
+/** Addresses checked per peer. Each check lists the network interfaces. */
 const LOOKED_AT = 32
-/** Dials of one host. A single answer of the DHT can name thousands of its ports. */
+/** Dials per host. One DHT response can list thousands of its ports. */
 const DIALS = LIMITS.dialRate
-/** Through a relay: half of what that answers. The rest is for this node's place there, and what its owner named. */
+/** Half of a relay's request rate. The rest is for our reservation and configured peers. */
 const RELAYED_DIALS = LIMITS.relayedDialRate
 
 /**
- * Decides which addresses may be dialled. Strangers publish addresses, in the DHT and in lists of peers, and must not
- * make this node dial its own machine or network. There it dials only what its owner named or its own network
- * announced. It dials no names from strangers either: a name can stand for any address.
+ * Prevents SSRF through addresses from the DHT and peer exchange. Local and private addresses are dialled only if
+ * configured or announced on the LAN. Untrusted DNS names are never dialled, since they can resolve to anything.
  */
 export class DialPolicy {
-  /** whether an address is of use to dial at the moment; those that the owner named always are */
+  /** whether an address is currently worth dialling; configured dials bypass this */
   isOfUse: (address: Multiaddr) => boolean = () => true
   readonly #local: boolean
   readonly #interfaces: typeof networkInterfaces
   readonly #owners = new Set<string>()
-  /** names whose DNS records list addresses; those are at the name or below it */
+  /** configured dnsaddr domains, whose records may point to the domain or its subdomains */
   readonly #domains: string[] = []
-  /** the addresses that stand for such lists: the owner's, and those that their records name */
+  /** resolvable dnsaddr addresses: configured ones and those in their records */
   readonly #lists = new Set<string>()
   readonly #announced = new BoundedMap<string, true>(REMEMBERED)
   readonly #dials = new HostRates(DIALS)
   readonly #relayedDials = new HostRates(RELAYED_DIALS)
 
-  /**
-   * @param local many nodes on one machine: everything may be dialled
-   * @param interfaces those of this machine
-   */
+  /** @param local a single-machine cluster, where any address may be dialled */
   constructor(local: boolean, interfaces = networkInterfaces) {
     this.#local = local
     this.#interfaces = interfaces
   }
 
-  /** Allows an address that the owner named. */
+  /** Allows a configured address. */
   allow(address: Multiaddr): void {
     const [first] = address.getComponents()
     if (first?.name === 'dnsaddr') this.#domains.push((first.value ?? '').toLowerCase())
@@ -52,7 +48,7 @@ export class DialPolicy {
     this.#lists.add(String(address))
   }
 
-  /** Looks up lists of addresses. libp2p does so before it asks what may be dialled, with a socket for each name. */
+  /** Resolves only allowed dnsaddr names. libp2p resolves before consulting the gater, using a socket per name. */
   readonly resolver: MultiaddrResolver = {
     canResolve: address => dnsaddrResolver.canResolve(address) && this.#lists.has(String(address)),
     resolve: async (address, options) => {
@@ -62,10 +58,10 @@ export class DialPolicy {
     }
   }
 
-  /** Allows an IP address that the local network announced. It has no say about ports of this machine. */
+  /** Allows an IP address announced on the LAN, except loopback. */
   allowAnnounced(address: Multiaddr): void {
     const endpoint = endpointOf(address)
-    // an address of zeros leads to this machine too
+    // The unspecified address also reaches this machine.
     if (endpoint === undefined || scopeOf(endpoint.ip) === 'loopback' || /^[0.:]+$/.test(endpoint.ip)) return
     this.#announced.set(keyOf(address) ?? '', true)
   }
@@ -80,8 +76,8 @@ export class DialPolicy {
   }
 
   /**
-   * Counts a dial that the owner did not ask for; false when its host has had too many. Also at an address of the
-   * owner: strangers can name it. False for a name: its host could answer with many keys, and each count as a host.
+   * Rate-limits an unconfigured dial, even to a configured address, which anyone can advertise. Rejects DNS names: a
+   * host behind one could present many keys that would each count as a host.
    */
   takeDial(address: Multiaddr, now: number): boolean {
     if (this.#local) return true
@@ -90,7 +86,7 @@ export class DialPolicy {
     return endpointOf(address) !== undefined && this.#dials.of(hostAt(address), now).tryTake(now)
   }
 
-  /** Picks at most eight of a stranger's addresses: IP addresses that may be dialled, directly or through a relay. */
+  /** Picks up to eight dialable IP addresses, direct or relayed, from an untrusted list. */
   worthTrying(addresses: readonly Multiaddr[]): Multiaddr[] {
     return addresses
       .slice(0, LOOKED_AT)
@@ -98,10 +94,7 @@ export class DialPolicy {
       .slice(0, 8)
   }
 
-  /**
-   * True for a public address of this machine, and on IPv6 for all of its network: a firewall may keep strangers from
-   * them, but not this node.
-   */
+  /** Whether a public address is this machine's or in its IPv6 /64. Dialling it could bypass a firewall. */
   #isNear(ip: string): boolean {
     const host = hostNetwork(ip)
     return Object.values(this.#interfaces()).some(own => own?.some(({ address }) => hostNetwork(address) === host))

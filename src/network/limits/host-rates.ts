@@ -6,43 +6,42 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { Breaks } from '../../util/breaks.ts'
 import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from '../addresses.ts'
 
-/** Connections that others may open: one key, and the strangers of one host. */
+/** Inbound connections per peer id, and per untrusted host. */
 export const PER_KEY = LIMITS.connectionsPerPeer
 export const STRANGERS_PER_HOST = LIMITS.connectionsPerHost
-/** All hosts of a site on IPv6 together may have as much as so many of them. */
+/** An IPv6 /48 gets the limits of this many hosts. */
 export const HOSTS_PER_SITE = LIMITS.hostsPerSubnet
 
 const REMEMBERED_HOSTS = 4096
-/** Connections of a host that each have a whole part of its rate. More of them share what these would have. */
+/** A host's rate is divided into this many per-connection shares. With more connections, each share shrinks. */
 const PARTS = PER_KEY * STRANGERS_PER_HOST
 
 interface Host {
   readonly all: TokenBucket
-  /** parts of connections that have ended, the longest ago first; hosts of one site share them */
+  /** buckets of closed connections, oldest first; shared within a /48 */
   readonly parts: TokenBucket[]
   readonly site?: Host | undefined
-  /** connections that have a share now */
+  /** open connections */
   open: number
 }
 
-/** What one connection may take of the rate of its host. */
+/** One connection's share of its host's rate limit. */
 export interface Share {
-  /** Takes an amount. Returns the milliseconds to wait then, 0 within the rate. */
+  /** Charges an amount. Returns the milliseconds to wait, or 0 within the rate. */
   readonly take: (amount: number, now: number) => number
-  /** To be called once, when the connection has ended. */
+  /** Call once when the connection closes. */
   readonly end: () => void
 }
 
 /**
- * A rate for each host, and one for each site on IPv6. libp2p counts by address instead, and a host there has more of
- * them than it can use.
+ * Rate limits per host and per IPv6 /48. libp2p limits per address, of which an IPv6 host has practically no limit.
  */
 export class HostRates {
   readonly #rate: RateLimit
   readonly #isLocal: boolean
   readonly #hosts = new BoundedMap<string, Host>(REMEMBERED_HOSTS)
 
-  /** @param options.local many nodes have one address: each counts as a host */
+  /** @param options.local nodes share one address, so treat each as its own host */
   constructor(rate: RateLimit, { local = false }: { readonly local?: boolean } = {}) {
     this.#rate = rate
     this.#isLocal = local
@@ -53,10 +52,9 @@ export class HostRates {
   }
 
   /**
-   * The share that one connection has in the rate of its host. It waits only while its host is over that rate and the
-   * connection itself over its part: so no peer suffers from others at the same address. A new connection goes on with
-   * the part of one that has ended, or a host would get a fresh part with each. A connection without an address, as in
-   * a private network, counts by itself.
+   * A connection waits only while both its host and its own share are over the rate, which protects it from noisy
+   * neighbours. It inherits the bucket of a closed connection, so reconnecting gains nothing. A connection without an
+   * address, as in a private network, counts alone.
    */
   shareAt(address: Multiaddr | undefined): Share {
     const now = performance.now()
@@ -67,7 +65,7 @@ export class HostRates {
       host.open += change
       if (site !== undefined) site.open += change
     }
-    // with those that are known here, or were dialled, a host can have two hundred
+    // Including known and outbound peers, a host can have 200 connections.
     const crowding = (): number => Math.max(PARTS, host.open, (site?.open ?? 0) / HOSTS_PER_SITE) / PARTS
     count(1)
     return {
@@ -94,13 +92,13 @@ export class HostRates {
     return host
   }
 
-  /** @param share of the rate of one host */
+  /** @param share multiplier of the per-host rate */
   #fresh(now: number, share = 1, around?: TokenBucket): TokenBucket {
     return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now, around)
   }
 }
 
-/** Keeps a peer to a rate by reading on later, and lets other work in between. */
+/** Rate-limits a peer by delaying reads, and yields to the event loop in between. */
 export class Throttle {
   readonly #take: Share['take']
   readonly #breaks: Breaks
@@ -110,7 +108,7 @@ export class Throttle {
     this.#breaks = breaks
   }
 
-  /** Resolves when more may be read after so much. */
+  /** Charges an amount and resolves when reading may continue. */
   async after(amount: number, signal: AbortSignal): Promise<void> {
     const wait = this.#take(amount, performance.now())
     if (wait >= 1) await delay(wait, undefined, { signal })
@@ -118,7 +116,7 @@ export class Throttle {
   }
 }
 
-/** The host at an address. Of those that come through a relay nothing is known: they count as one host. */
+/** The rate limit key of an address. All peers behind one relay count as one host. */
 export const hostAt = remembering((address): string => {
   const endpoint = endpointOf(address)
   const host =

@@ -13,41 +13,41 @@ interface OpenPortInit {
 }
 
 interface DirectStrangers {
-  /** the host that a worker on this connection counts as */
+  /** the host identity of a worker on this connection */
   readonly hostOf: (connection: Connection) => string | undefined
   readonly stop: () => void
 }
 
 /**
- * Keeps strangers from coming through a relay to a coordinator that they can dial. Each would have a second host there,
- * and any of them can have it use a relay by saying that it found no way. So only a connection that has come from the
- * internet counts as the sign of an open port: no peer can make that up, or take it back.
+ * Makes untrusted peers connect directly to a reachable coordinator. A relay would give each a second host identity
+ * (Sybil attack), and any peer can force relay use by reporting a failed dial-back. So the only accepted proof of
+ * reachability is an inbound connection from the internet, which no peer can fake or retract.
  */
 export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit): DirectStrangers {
-  /** the addresses of this node when it was last dialled */
+  /** our listen addresses at the last inbound connection from the internet */
   let openAt: readonly string[] | undefined
   let hasWarned = false
   const asRelayed = new WeakSet<Connection>()
   const own = (): readonly string[] => node.services.own.listening().map(String)
   const isFromOutside = ({ direction, remoteAddr }: Connection): boolean =>
-    // the policy knows the public addresses of this machine itself
+    // `mayDial` excludes this machine's own public addresses.
     direction === 'inbound' && publicNetwork(remoteAddr) !== undefined && policy.mayDial(remoteAddr)
   const isOpen = (): boolean => {
     const now = own()
     return openAt?.every(address => now.includes(address)) === true || node.getConnections().some(isFromOutside)
   }
-  // a stranger that dials by IPv4 could have another key dialled by IPv6, and nothing ties the two together
+  // A host that dials in over IPv4 could get a second key dialled over IPv6, with nothing linking the two.
   const isSecondWay = (address: Multiaddr): boolean =>
     !own().some(mine => mine.startsWith(`/${address.getComponents()[0]?.name ?? ''}/`)) && isOpen()
   policy.isOfUse = address => !isSecondWay(address)
   const onOpen = ({ detail }: CustomEvent<Connection>): void => {
     if (isFromOutside(detail)) openAt = own()
     else if (!isRelayed(detail.remoteAddr) || !isOpen()) return
-    // also those that this node has dialled, as it does for the DHT
+    // Includes outbound connections, such as the DHT's.
     for (const connection of node.getConnections()) {
       const peer = connection.remotePeer.toString()
       if (!(isRelayed(connection.remoteAddr) || asRelayed.has(connection)) || isNamed(peer)) continue
-      const why = 'this coordinator has been dialled from the internet, so strangers have to dial it too'
+      const why = 'this coordinator is publicly reachable, so untrusted peers must dial it directly'
       log[hasWarned ? 'debug' : 'warn']({ peer, why }, 'a connection through a relay was closed')
       hasWarned = true
       connection.abort(new Error(why))
@@ -58,9 +58,9 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
     const address = reachedAt(connection)
     const isDialled = direction === 'outbound' && publicNetwork(address) !== undefined
     if (!isDialled || isNamed(remotePeer.toString())) return workerHost(address)
-    if (isSecondWay(address)) connection.abort(new Error('strangers have to dial this coordinator where it listens'))
+    if (isSecondWay(address)) connection.abort(new Error('untrusted peers must dial this coordinator directly'))
     else if (isOpen()) return workerHost(address)
-    // any stranger can have itself dialled for the DHT, and would confirm what its other keys bring through a relay
+    // Anyone can get dialled through the DHT, and could then verify the results of their own relayed keys.
     asRelayed.add(connection)
     return RELAYED_HOST
   }

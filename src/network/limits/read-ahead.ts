@@ -5,14 +5,14 @@ import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
 import { grantedBytes, limitWindow } from '../libp2p/muxer.ts'
 import { StreamReader, unreadBytes } from '../stream-io.ts'
 
-/** Of one transfer, bytes. The least is what a stream may send from its start. */
+/** Read-ahead bytes per transfer. The minimum is the initial stream window. */
 export const READ_AHEAD = { least: 256 * 1024, most: (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes } as const
-/** A transfer has so many times its share unread at most: its reader's part, and two windows. */
+/** Unread data is at most three shares: the reader's buffer and two windows. */
 const UNREAD_SHARES = 3
-/** One peer alone is not slowed. */
+/** Large enough that a single peer is never throttled. */
 const OF_ALL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
 
-/** A stream on which content comes from a site. */
+/** A blob download stream and its remote subnet. */
 export interface Incoming {
   readonly stream: Stream
   readonly reader: StreamReader
@@ -20,23 +20,23 @@ export interface Incoming {
 }
 
 /**
- * Begins to read a stream for content. No limit counts it once it has closed, which is up to its sender: so no more
- * waits for the disk then than any transfer may have, or the transfer fails.
+ * Starts reading a download. The sender can close the stream to escape accounting, so the transfer fails if more than
+ * a minimum share's worth is then unread.
  */
 export function incoming(stream: Stream, site: string): Incoming {
   const reader = new StreamReader(stream, READ_AHEAD.least)
   const dropMuch = (): void => {
     if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.least) reader.discard()
   }
-  // a moment later: the frame that closes it can have megabytes, and those come after the event
+  // Deferred: the closing frame can carry megabytes, which arrive after the event.
   stream.addEventListener('close', () => queueMicrotask(dropMuch))
   return { stream, reader, site }
 }
 
 /**
- * Shares out how far content may come ahead of the disk: equally among sites, and among the transfers of each. A
- * stranger can have dozens at a time, and keep the disk busy, so that megabytes of each would wait in memory. Senders
- * are slowed and not cut off, as honest ones outrun a slow disk too.
+ * Divides read-ahead memory equally among subnets, then among their transfers. Otherwise an attacker with dozens of
+ * transfers could saturate the disk and pin megabytes for each. Senders are slowed rather than dropped, since honest
+ * ones also outrun a slow disk.
  */
 export class ReadAheadShares {
   readonly #transfers = new Limiter<Stream>()
@@ -59,23 +59,23 @@ function shareOf(stream: Stream): number | undefined {
   return share === undefined ? undefined : Math.min(READ_AHEAD.most, Math.max(READ_AHEAD.least, Math.floor(share)))
 }
 
-/** Holds a transfer to the share that it has now. */
+/** Applies a transfer's current share to its buffer and window. */
 export function keepToShare({ stream, reader }: Incoming): void {
   reader.highWaterMark = shareOf(stream) ?? READ_AHEAD.least
   limitWindow(stream, reader.highWaterMark)
 }
 
 /**
- * What the share of a transfer leaves unread at most; 0 for any other stream. A sender can have more, by saving up the
- * room that it was granted while its share was larger.
+ * The unread bytes that a transfer's share allows; 0 for other streams. A sender can exceed this with window credit
+ * saved from a larger share.
  */
 export function bytesWithinShare(stream: Stream): number {
   return UNREAD_SHARES * (shareOf(stream) ?? 0)
 }
 
 /**
- * True for a stream that has room left from calmer times, which cannot be taken back. An honest sender would use it
- * all, and many of them would lose their connections when the disk is busy for a moment.
+ * Whether a stream has more window credit than its share allows. Credit cannot be revoked, so honest senders would use
+ * it and be evicted when the disk is briefly busy.
  */
 export function hasSavedUp({ stream }: Incoming): boolean {
   return grantedBytes(stream) > bytesWithinShare(stream)

@@ -11,15 +11,14 @@ const POLL_MS = 1000
 
 interface UnreadInit {
   readonly node: Libp2p
-  /** whether the owner named a peer; its connections do not count */
+  /** whether a peer is allowlisted, and so exempt */
   readonly isNamed: (peer: string) => boolean
   readonly log: Logger
 }
 
 /**
- * Keeps what has come of strangers, and is not read yet, within one budget. Beyond that the site that takes most loses
- * its largest connection.
- * @returns what stops it
+ * Bounds the total unread data from untrusted peers by closing the largest connection of the heaviest subnet.
+ * @returns a function that stops the monitor
  */
 export function boundUnread(init: UnreadInit): () => void {
   const timer = setInterval(() => closeLargest(init), POLL_MS).unref()
@@ -31,13 +30,13 @@ function closeLargest({ node, isNamed, log }: UnreadInit): void {
   for (const connection of node.getConnections())
     if (!isNamed(connection.remotePeer.toString())) unread.hold(connection, siteAt(connection), heldBy(connection))
   if (unread.total <= LIMITS.unreadBytes) return
-  log.debug({ bytes: unread.total }, 'connections are closed: what strangers sent takes too much memory')
+  log.debug({ bytes: unread.total }, 'closing connections: too much unread data from untrusted peers')
   for (const connection of unread.evict(LIMITS.unreadBytes, 'largest'))
     connection.abort(new Error('the peer sends more than is read, and others need the memory'))
 }
 
 function heldBy(connection: Connection): number {
-  // with all of an honest transfer, strangers could fill the rest and have its connection closed
+  // Exclude read-ahead shares, or attackers could fill the remaining budget and get an honest transfer evicted.
   const counted = connection.streams.map(stream => Math.max(0, unreadBytes(stream) - bytesWithinShare(stream)))
   return counted.reduce((sum, bytes) => sum + bytes, halfFrameBytes(connection))
 }

@@ -29,7 +29,7 @@ export const MAX_CLAIMS = 16
 export const MAX_PORTS = 4
 const MAX_AT_ONCE = 4
 
-/** What came of dialling an address, in words for the node that asked. */
+/** Dial-back outcomes, described for the requesting node. */
 export const OUTCOMES = {
   DIALED: 'a new connection to it was answered by this node',
   CONNECTION_REFUSED:
@@ -38,13 +38,13 @@ export const OUTCOMES = {
   NO_ROUTE: 'the peer has no route to it',
   WRONG_PEER: 'another peer answers there: a router forwards the port to another machine or program',
   NOT_YOURS: 'not tried: the peer sees this node at another IP address, behind a router or on another network',
-  FAILED: 'the connection was opened, and ended before this node had shown who it is'
+  FAILED: 'the connection opened but closed during the handshake'
 } as const
 type Outcome = keyof typeof OUTCOMES
 
 const Address = Type.String({ maxLength: MAX_ADDRESS_CHARS })
 
-/** "Dial me back": the question names IP addresses with a TCP port, without the peer's id. */
+/** The request lists IP addresses with TCP ports, without a peer id. */
 export const DIAL_BACK = {
   name: '/nightshift/dialback/1.0.0',
   question: Type.Object({ addresses: Type.Array(Address, { maxItems: MAX_CLAIMS }) }),
@@ -59,7 +59,7 @@ export const DIAL_BACK = {
   }),
   questionBytes: 8 * 1024,
   answerBytes: 8 * 1024,
-  // all addresses are dialled at the same time, 5 s at most
+  // Addresses are dialled in parallel, for at most 5 s.
   answerMs: 15_000,
   atOnce: 2
 }
@@ -76,8 +76,8 @@ interface DialBackServerInit {
 }
 
 /**
- * Dials peers back that ask whether they can be dialled. It dials only the IP address that the request came from, few
- * ports of it, and not often: no peer can use it against others.
+ * Dials peers back so that they can test their reachability. To prevent reflection attacks it is rate-limited and
+ * dials only a few ports of the requester's own IP address.
  */
 export class DialBackServer {
   readonly #init: DialBackServerInit
@@ -104,11 +104,11 @@ export class DialBackServer {
   async #dial(claims: readonly string[], { remoteAddr, remotePeer }: Connection): Promise<DialBackResult[]> {
     const { local, protector, clock } = this.#init
     const from = isRelayed(remoteAddr) ? undefined : endpointOf(remoteAddr)
-    if (from === undefined) throw new Error('it asked over a relay: there is no address to dial')
+    if (from === undefined) throw new Error('a relayed request has no address to dial')
     const { ip } = from
     if (this.#busy >= MAX_AT_ONCE || !this.#rate.admits(local ? undefined : ip, clock.now()))
-      throw new Error('it asks too often, or too many ask')
-    // a request from this machine may have come through a proxy or tunnel: strangers must not try its ports
+      throw new Error('dial-back rate limit exceeded')
+    // A loopback request may come through a proxy or tunnel, and must not be able to scan local ports.
     const { dials, refused } = planDials(claims, ip, local || scopeOf(ip) !== 'loopback' ? MAX_PORTS : 0)
     this.#busy++
     try {
@@ -124,9 +124,8 @@ export class DialBackServer {
 }
 
 /**
- * Chooses what to dial for a peer that calls from this IP address: each claimed port, at most `most` of them. The IP
- * address in the claim does not matter, as a peer behind a router does not know the router's. Other addresses are
- * refused.
+ * Plans dials to at most `most` claimed ports on the caller's observed IP address. The claimed IP is ignored, since a
+ * peer behind NAT does not know its public one. Other addresses are refused.
  */
 export function planDials(
   claims: readonly string[],
@@ -153,10 +152,10 @@ function claimedEndpoint(claim: string): DialAddress | undefined {
   return address === undefined || isRelayed(address) ? undefined : endpointOf(address)
 }
 
-/** Requests per second and at once: of all peers together, and of one host. */
+/** Request rate and burst, in total and per host. */
 const RATE = { all: [1, 8], perHost: { perSecond: 1 / 20, atOnce: 4 } } as const
 
-/** Limits how often peers are dialled back. A host that asks too often takes nothing from the others. */
+/** Rate-limits dial-backs. A host over its own limit does not consume the shared one. */
 export class DialBackRate {
   readonly #all: TokenBucket
   readonly #perHost = new HostRates(RATE.perHost)
@@ -165,10 +164,7 @@ export class DialBackRate {
     this.#all = new TokenBucket(...RATE.all, now)
   }
 
-  /**
-   * Whether one more request may be served; a refused one costs nothing. Without an IP address only the common rate
-   * counts.
-   */
+  /** Whether to serve a request. Rejections cost no tokens. Without an IP address only the shared limit applies. */
   admits(ip: string | undefined, now: number): boolean {
     const own = ip === undefined ? undefined : this.#perHost.of(hostNetwork(ip), now)
     if (own?.tryTake(now) === false) return false
@@ -181,8 +177,8 @@ export class DialBackRate {
 const PROBE_DEADLINE_MS = 5_000
 
 /**
- * Dials an address as a stranger would, and sees whether this peer answers there. It uses a new node with a new key, so
- * that existing connections to the peer play no part and none is left behind.
+ * Checks that the peer responds at an address. Uses a throwaway node and key, so that no existing connection is reused
+ * and none is left behind.
  */
 async function probe(
   address: string,
@@ -198,7 +194,7 @@ async function probe(
   })
   const late = deadline(PROBE_DEADLINE_MS, signal)
   try {
-    // the address names no peer id: libp2p has no error of its own for a wrong one
+    // Dial without a peer id, because libp2p has no distinct error for a mismatch.
     const { remotePeer } = await stranger.dial(multiaddr(address), { signal: late })
     return remotePeer.toString() === peer ? 'DIALED' : 'WRONG_PEER'
   } catch (error) {

@@ -12,9 +12,9 @@ import { toError } from '../stream-io.ts'
 const QUERY_DEADLINE_MS = 30_000
 /** peers taken from one query */
 const MAX_FOUND = 16
-/** Waits between two searches: doubled from the first to the longest while nothing is found. */
+/** Search interval, doubling while nothing is found. */
 const SEEK_MS = { first: 2_000, most: 5 * 60_000, satisfied: 10 * 60_000 } as const
-/** Waits between two publications; the DHT forgets a record after two days. */
+/** Republish interval; DHT records expire after two days. */
 const PROVIDE_MS = { alone: 10_000, known: 10 * 60_000 } as const
 
 interface DirectoryInit {
@@ -22,12 +22,12 @@ interface DirectoryInit {
   readonly dht: KadDHT
   readonly random: Pick<Random, 'fraction'>
   readonly log: Logger
-  /** for a worker: whether it has enough coordinators, and a way to ask others for them. A coordinator has none */
+  /** workers only: whether there are enough coordinators, and how to ask peers for more */
   readonly seeks?: { readonly satisfied: () => boolean; readonly ask: () => void }
   readonly onFound: (peer: PeerInfo) => void
 }
 
-/** Coordinators publish in the DHT where they are, and workers find them there. It does not dial them. */
+/** Publishes and finds coordinators through DHT provider records. Does not dial them. */
 export class Directory {
   readonly #init: DirectoryInit
   readonly #stop = new AbortController()
@@ -36,7 +36,7 @@ export class Directory {
   readonly #seekTimer: { timer?: NodeJS.Timeout } = {}
   #reachable = false
   #seekWaitMs: number = SEEK_MS.first
-  /** when the next search begins, by `performance.now()`; Infinity while none is planned */
+  /** `performance.now()` of the next search; Infinity if none is scheduled */
   #seekAtMs = Infinity
 
   constructor(init: DirectoryInit) {
@@ -55,9 +55,9 @@ export class Directory {
   }
 
   /**
-   * Call it again when addresses change.
-   * @param dialable the node can serve others as a part of the DHT
-   * @param reachable others can reach it, if only through a relay
+   * Call whenever addresses change.
+   * @param dialable directly reachable, so it can be a DHT server
+   * @param reachable reachable at least through a relay
    */
   setReach(dialable: boolean, reachable: boolean): void {
     this.#run(async () => await this.#init.dht.setMode(dialable ? 'server' : 'client'))
@@ -65,11 +65,11 @@ export class Directory {
     if (reachable && this.#init.seeks === undefined) this.#provideIn(0)
   }
 
-  /** Looks soon, as when a peer was lost. */
+  /** Schedules an early search, for example after losing a peer. */
   seekNow(): void {
     this.#seekWaitMs = SEEK_MS.first
     const leftMs = this.#seekAtMs - performance.now()
-    // one that is near stays: a stranger that comes and goes would put it off for good
+    // Keep an imminent search, or a flapping peer could postpone it indefinitely.
     if (leftMs > SEEK_MS.first) this.#seekIn(this.#seekWaitMs * this.#jitter())
   }
 
@@ -85,8 +85,8 @@ export class Directory {
       for await (const event of dht.provide(await coordinatorCid(), { signal: this.#deadline() }))
         if (event.name === 'PEER_RESPONSE') told++
     } finally {
-      // also after a failure, which a silent stranger can bring about
-      log.debug({ told }, 'said in the DHT that this node is a coordinator')
+      // Reschedule after failures too, which any unresponsive peer can cause.
+      log.debug({ told }, 'published the coordinator record in the DHT')
       this.#provideIn((told === 0 ? PROVIDE_MS.alone : PROVIDE_MS.known) * this.#jitter())
     }
   }
@@ -135,8 +135,7 @@ export class Directory {
   #run(task: () => Promise<void>): void {
     const running: Promise<void> = task()
       .catch((error: unknown) => {
-        if (!this.#stop.signal.aborted)
-          this.#init.log.debug({ why: errorMessage(toError(error)) }, 'the DHT gave no answer')
+        if (!this.#stop.signal.aborted) this.#init.log.debug({ why: errorMessage(toError(error)) }, 'DHT query failed')
       })
       .finally(() => this.#running.delete(running))
     this.#running.add(running)

@@ -20,10 +20,7 @@ const RECORD_BYTES = 2048
 /** in base64 */
 const RECORD_CHARS = Math.ceil(RECORD_BYTES / 3) * 4
 
-/**
- * "Whom do you know?": the answer has coordinators that a peer is connected to, each in words that it signed itself,
- * libp2p's envelope of a peer record in base64.
- */
+/** The response lists a peer's connected coordinators as self-signed libp2p peer record envelopes in base64. */
 export const PEERS = {
   name: '/nightshift/peers/1.0.0',
   question: Type.Object({}),
@@ -34,12 +31,12 @@ export const PEERS = {
   atOnce: 2
 }
 
-/** Least time between two lists for one peer, and between two requests to it. */
+/** Minimum intervals between responses to a peer, and between requests to it. */
 const TELL_EVERY_MS = 10_000
 const ASK_EVERY_MS = 10 * 60_000
 const ASK_AGAIN_MS = 15_000
 const REMEMBERED = 1024
-/** Lists of one host. Each can take a third of a second, and name the next of its keys to be asked. */
+/** Lists fetched per host. Each can cost 300 ms and point to another of the host's keys. */
 const LISTS = LIMITS.peerListRate
 
 interface PeerExchangeInit {
@@ -53,17 +50,17 @@ interface PeerExchangeInit {
 }
 
 /**
- * Tells peers which coordinators this node knows, and asks them for theirs. A coordinator's addresses travel in a
- * record that it signed itself; its role shows only when it is dialled.
+ * Exchanges known coordinators with peers. Addresses come in self-signed records; the role is confirmed only on
+ * connecting.
  */
 export class PeerExchange {
   readonly #init: PeerExchangeInit
   readonly #stop = new AbortController()
-  /** when each peer was told and asked last */
+  /** when each peer was last served, and last queried */
   readonly #told = new BoundedMap<string, number>(REMEMBERED)
   readonly #asked = new BoundedMap<string, number>(REMEMBERED)
   readonly #lists = new HostRates(LISTS)
-  /** To read the record of one peer takes milliseconds, and a host can ask with ten new keys a second. */
+  /** Cached: reading a record takes milliseconds, and a host can query with ten new keys per second. */
   readonly #signed = new WeakMap<Connection, Promise<string | undefined>>()
   readonly #onIdentify = ({ detail }: CustomEvent<IdentifyResult>): void => {
     for (const connection of this.#init.node.getConnections(detail.peerId)) this.#signed.delete(connection)
@@ -78,7 +75,7 @@ export class PeerExchange {
     node.addEventListener('peer:identify', this.#onIdentify)
     await answerQuestions(node, PEERS, log, async (_, { remotePeer }) => {
       const peer = remotePeer.toString()
-      if (!mayNow(this.#told, peer, clock.now(), TELL_EVERY_MS)) throw new Error('it was told already, a moment ago')
+      if (!mayNow(this.#told, peer, clock.now(), TELL_EVERY_MS)) throw new Error('peer list requested too often')
       return { records: await this.#records(peer) }
     })
   }
@@ -89,8 +86,8 @@ export class PeerExchange {
   }
 
   /**
-   * Asks a peer which coordinators it knows, unless it was asked within ten minutes or its host often. Never rejects.
-   * @param missed this node has lost a coordinator: 15 s after the last request are enough
+   * Requests a peer's coordinators, at most every ten minutes and within its host's rate limit. Never rejects.
+   * @param missed a coordinator was lost, which shortens the interval to 15 s
    */
   async ask(connection: Connection, { missed = false } = {}): Promise<void> {
     const { clock, log, onFound, policy } = this.#init
@@ -108,11 +105,11 @@ export class PeerExchange {
         if (worth.length > 0) onFound({ id, multiaddrs: worth })
       }
     } catch (error) {
-      log.debug({ peer, why: errorMessage(error) }, 'a peer did not say whom it knows')
+      log.debug({ peer, why: errorMessage(error) }, 'peer exchange failed')
     }
   }
 
-  /** The signed address records of coordinators, which libp2p got from them when they connected. */
+  /** The signed peer records of connected coordinators, as received through identify. */
   async #records(notOf: string): Promise<string[]> {
     const { node, coordinators } = this.#init
     const wanted = coordinators().filter(id => id !== notOf)
@@ -130,13 +127,13 @@ export class PeerExchange {
 }
 
 async function signedRecordOf({ peerStore }: Libp2p, peer: PeerId): Promise<string | undefined> {
-  // it may be forgotten
+  // The record may have been evicted.
   const known = await peerStore.get(peer).catch(() => undefined)
   const record = known !== undefined && isListed(known) ? known.peerRecordEnvelope : undefined
   return record === undefined || record.length > RECORD_BYTES ? undefined : Buffer.from(record).toString('base64')
 }
 
-/** Reads records of peers, and leaves out those with a wrong signature. */
+/** Decodes peer records, dropping those with an invalid signature. */
 export async function readPeers(records: readonly string[]): Promise<PeerInfo[]> {
   const read = await Promise.allSettled(
     records.map(async record => {
@@ -149,9 +146,9 @@ export async function readPeers(records: readonly string[]): Promise<PeerInfo[]>
   return read.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []))
 }
 
-/** Whether an address is on the private network of the peer that named it: among the same 256 addresses. */
+/** Whether an address is in the same private /24 as the peer that reported it. */
 function onTheNetworkOf({ remoteAddr: teller, direction }: Connection, address: Multiaddr): boolean {
-  // who comes through a relay in this network may be anywhere, and so may one who has dialled: through a proxy
+  // A relayed or inbound (possibly proxied) peer could be anywhere.
   if (isRelayed(teller) || direction === 'inbound') return false
   const [from, to] = [endpointOf(teller), endpointOf(address)]
   if (from === undefined || to === undefined || scopeOf(from.ip) !== 'private' || scopeOf(to.ip) !== 'private')

@@ -11,40 +11,36 @@ import { boundedDispatcher } from '../../util/http/http-client.ts'
 import { endpointOf, scopeOf } from '../addresses.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
-/** Where routers hear questions, and how long they may take to answer. */
+/** The SSDP multicast endpoint, and how long to wait for responses. */
 const EVERY_ROUTER = { address: '239.255.255.250', port: 1900, waitMs: 3_000 } as const
-/** Any machine of the local network can say that it is a router. */
+/** Any LAN host can claim to be a router. */
 const MOST_ROUTERS = 4
-/** Ports that are taken back at the end. A false router can have another address each time, and a long one for this. */
+/** Mappings remembered for removal. A fake router can use a new address and a long control URL each time. */
 const MOST_FORWARDED = 32
 const ANSWER_MS = 5_000
 const GOODBYE_MS = 1_000
 const MOST_CHARS = 256 * 1024
-/** A router has a handful. The addresses of thousands would take a second to read. */
+/** Real routers have a handful; parsing thousands of URLs would take a second. */
 const MOST_SERVICES = 64
-/** A router forgets a port after an hour. */
 const LEASE_SECONDS = 3600
 const AGAIN_MS = 10 * 60_000
-/** Some routers forward a port until they are told otherwise, and refuse any other wish. */
+/** UPnP error OnlyPermanentLeasesSupported. */
 const ONLY_WITHOUT_END = 'code 725'
 
 interface PortForwardingInit {
   readonly own: Pick<OwnAddresses, 'listening'>
   readonly log: Logger
-  /** default: every router of the local network */
+  /** default: SSDP multicast */
   readonly routers?: { readonly address: string; readonly port: number; readonly waitMs: number }
 }
 
-/** The part of a router that forwards ports. */
+/** A router's port mapping service. */
 interface Service {
   readonly type: string
   readonly url: URL
 }
 
-/**
- * Asks the router to forward the ports of this node, by UPnP, under the same numbers. Peers that dial back then find
- * out that this works, and at which address.
- */
+/** Maps this node's ports to the same external ports by UPnP. Dial-back then confirms the public address. */
 export class PortForwarding {
   readonly #init: PortForwardingInit
   readonly #stop = new AbortController()
@@ -66,7 +62,7 @@ export class PortForwarding {
     run()
   }
 
-  /** Takes back what was asked. */
+  /** Deletes the mappings. */
   async stop(): Promise<void> {
     clearInterval(this.#timer)
     this.#stop.abort(new Error('the node is closing'))
@@ -128,7 +124,7 @@ export class PortForwarding {
   }
 }
 
-/** Those that machines of the local network can dial. */
+/** Ports listening on private IPv4 addresses. */
 function portsOf(own: PortForwardingInit['own']): ReadonlySet<number> {
   const endpoints = own.listening().flatMap(address => endpointOf(address) ?? [])
   return new Set(endpoints.filter(({ ip }) => isIPv4(ip) && scopeOf(ip) === 'private').map(({ port }) => port))
@@ -138,7 +134,7 @@ function placeOf(port: number): Readonly<Record<string, string | number>> {
   return { NewRemoteHost: '', NewExternalPort: port, NewProtocol: 'TCP' }
 }
 
-/** Where routers describe themselves. Each may name only an address of its own. */
+/** Discovers router description URLs. Each must point at its sender, to prevent SSRF. */
 async function findRouters(
   { address, port, waitMs }: NonNullable<PortForwardingInit['routers']>,
   signal: AbortSignal
@@ -159,7 +155,7 @@ async function findRouters(
     '\r\n'
   ].join('\r\n')
   try {
-    // twice, as packets can be lost
+    // Send twice in case of packet loss.
     for (let time = 0; time < 2; time++) socket.send(question, port, address)
     await Promise.race([delay(waitMs, undefined, { signal }), failed])
   } finally {
@@ -216,12 +212,12 @@ async function call(
 }
 
 function bounded(signal: AbortSignal): RequestInit {
-  // with 500 a router says why it refuses
+  // A 500 response carries the SOAP fault.
   const isRead = (status: number): boolean => status === 200 || status === 500
   const dispatcher = boundedDispatcher({ pipelining: 0, connect: buildConnector({}), isRead })
-  // with "error", `fetch` forgets its signal at the next collection of garbage
+  // With "error", `fetch` loses its abort signal at the next garbage collection.
   const redirect = 'manual'
-  // the types of browsers do not know a dispatcher
+  // The DOM types have no `dispatcher`.
   return { signal: deadline(ANSWER_MS, signal), redirect, ...({ dispatcher } as object) }
 }
 
@@ -235,7 +231,7 @@ async function textOf({ body }: Response): Promise<string> {
   return text
 }
 
-/** The address of this machine from which it reaches another one. */
+/** The local address used to reach a host. */
 async function addressTowards(host: string): Promise<string> {
   const socket = createSocket('udp4')
   try {

@@ -13,7 +13,7 @@ import { PeerExchange } from './peer-exchange.ts'
 import { ReachabilityCheck } from './reachability.ts'
 import { RelayKeeper } from './relay.ts'
 
-/** A worker looks this long for a coordinator that it lost and that may have moved. */
+/** How long a worker searches for a lost coordinator, which may have moved. */
 const MISSED_MS = 10 * 60_000
 const MOST_MISSED = 64
 
@@ -25,7 +25,7 @@ interface ReachInit {
   /** part of a private network when set */
   readonly protector: Protector | undefined
   readonly policy: DialPolicy
-  /** whether the owner named an address of a peer */
+  /** whether a peer has a configured address */
   readonly isTold: (peer: string) => boolean
   readonly sessions: () => readonly ControlSession[]
   readonly onFound: (peer: PeerInfo) => void
@@ -35,8 +35,8 @@ interface ReachInit {
 }
 
 /**
- * How a node finds others and is found. It checks whether it can be dialled and uses a relay if not; it finds
- * coordinators in the DHT and through the peers it has.
+ * Reachability and discovery. Falls back to a relay if the node cannot be dialled, and finds coordinators through the
+ * DHT and peer exchange.
  */
 export class Reach {
   readonly #init: ReachInit
@@ -101,13 +101,13 @@ export class Reach {
     this.#directory?.seekNow()
   }
 
-  /** Begins to serve others; call it before the node starts. */
+  /** Registers protocol handlers; call before the node starts. */
   async serve(): Promise<void> {
     await this.#dialBack.start()
     await this.#exchange.start()
   }
 
-  /** Begins to look for others; call it once the node has started. */
+  /** Starts discovery; call after the node has started. */
   start(): void {
     this.#check.start()
     this.#relay.start()
@@ -139,9 +139,9 @@ export class Reach {
     for (const { connection } of this.#coordinators()) void this.#exchange.ask(connection, { missed })
   }
 
-  /** Lets others find this node, at addresses that are known to work. */
+  /** Advertises this node at confirmed addresses. */
   #publish(dialable: boolean | 'unknown'): void {
-    // workers dial: only a coordinator must be reachable for others
+    // Workers dial out, so only a coordinator needs a relay.
     if (this.#init.role === 'coordinator' && dialable !== 'unknown') this.#relay.want(!dialable || this.#check.isMissed)
     this.#directory?.setReach(dialable === true, dialable === true || this.#relay.view() !== undefined)
   }

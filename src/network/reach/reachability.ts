@@ -11,16 +11,16 @@ import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-bac
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
 const LOOK_MS = 2_000
-/** An answer counts this long; then the peer is asked again. */
+/** How long a report is valid before the peer is asked again. */
 const FRESH_MS = 10 * 60_000
-/** A peer that was busy or gave no answer is asked again after this time, less up to a half at random. */
+/** Retry delay after a failed request, reduced by up to 50% jitter. */
 const RETRY_MS = 30_000
-/** peers whose answers count */
+/** Number of reports kept. */
 const WITNESSES = 3
 const MAX_REMEMBERED = 1024
 
 interface Testimony {
-  /** the peer that gave it */
+  /** the reporting peer */
   readonly by: string
   readonly at: number
   readonly results: readonly DialBackResult[]
@@ -33,24 +33,24 @@ interface ReachabilityInit {
   /** loopback counts as reachable */
   readonly local: boolean
   readonly connections: () => readonly Connection[]
-  /** whether the owner named an address of a peer */
+  /** whether a peer has a configured address */
   readonly isTold: (peer: string) => boolean
   readonly own: OwnAddresses
-  /** called when the answer to "can I be dialled" changes, or `isMissed` does */
+  /** called when dialability or `isMissed` changes */
   readonly onChange: (dialable: boolean | 'unknown') => void
 }
 
-/** Asks three peers, and those that its owner named, to dial this node back: every ten minutes and at a new address. */
+/** Requests dial-backs from three peers and all configured ones, every ten minutes and on address changes. */
 export class ReachabilityCheck {
   readonly #init: ReachabilityInit
   readonly #stop = new AbortController()
-  /** the answers of peers, by their host: keys cost nothing */
+  /** reports by host, since keys are free */
   readonly #testimonies = new BoundedMap<string, Testimony>(WITNESSES)
-  /** where else hosts have reached this node; it outlasts their answers, as those of the local network know no such */
+  /** external addresses by reporting host; kept beyond the reports, since LAN peers cannot observe them */
   readonly #seenBy = new BoundedMap<string, readonly string[]>(WITNESSES)
   /** when a peer may be asked again */
   readonly #notBefore = new BoundedMap<string, number>(MAX_REMEMBERED)
-  /** the addresses that peers are asked about */
+  /** the addresses being tested */
   #claims: readonly string[] | undefined
   #last: boolean | 'unknown' = 'unknown'
   #wasMissed = false
@@ -70,7 +70,7 @@ export class ReachabilityCheck {
     clearInterval(this.#timer)
   }
 
-  /** Asks a peer if an answer is missing. */
+  /** Requests a dial-back if a report is missing or stale. */
   look(): void {
     if (this.#stop.signal.aborted || this.#asking) return
     const { clock, connections, isTold } = this.#init
@@ -81,7 +81,7 @@ export class ReachabilityCheck {
       this.#notBefore.clear()
       this.#tell()
     }
-    // the same array as long as the addresses are the same: an answer about other addresses is dropped
+    // The array's identity changes with the addresses, so stale responses can be dropped.
     const claims = this.#claims ?? own
     const now = clock.now()
     const fresh = [...this.#testimonies].flatMap(([host, { at }]) => (now - at < FRESH_MS ? host : []))
@@ -92,13 +92,13 @@ export class ReachabilityCheck {
         !fresh.includes(hostOrPeer(connection)) &&
         (this.#notBefore.get(connection.remotePeer.toString()) ?? 0) <= now
     )
-    // else three strangers could be the only witnesses, and keep this node from all relays
+    // Prefer configured peers, or three colluding peers could keep this node from using relays.
     const next =
       due.find(({ remotePeer }) => isTold(remotePeer.toString())) ?? (fresh.length < WITNESSES ? due[0] : undefined)
     if (next !== undefined) void this.#ask(next, claims)
   }
 
-  /** True while a peer finds no way to this node. Others may say that they did, and lie to keep it from relays. */
+  /** Whether any peer failed to dial this node. Reported successes may be forged to keep it from using relays. */
   get isMissed(): boolean {
     return [...this.#testimonies.values()].some(({ results }) => {
       const tried = results.filter(({ outcome }) => outcome !== 'NOT_YOURS')
@@ -138,7 +138,7 @@ export class ReachabilityCheck {
         this.#tell()
       }
     } catch (error) {
-      log.debug({ peer, why: errorMessage(error) }, 'a peer could not be asked to dial back')
+      log.debug({ peer, why: errorMessage(error) }, 'dial-back request failed')
     } finally {
       this.#asking = false
     }
@@ -151,7 +151,7 @@ export class ReachabilityCheck {
       for (const { address, outcome } of results) {
         const before = found.get(address)?.dialable
         const dialable = outcome === 'DIALED' ? true : outcome === 'NOT_YOURS' ? 'unknown' : false
-        // a success says more than a failure, and a failure more than a peer that did not try
+        // Success overrides failure, which overrides not tried.
         if (before === undefined || dialable === true || (before === 'unknown' && dialable === false))
           found.set(address, { address, dialable, by, reason: OUTCOMES[outcome] })
       }
@@ -161,7 +161,7 @@ export class ReachabilityCheck {
 
   #dialable(addresses: readonly AddressReach[]): boolean | 'unknown' {
     if (addresses.some(({ dialable }) => dialable === true)) return true
-    // a node that listens nowhere cannot be dialled, whatever peers say
+    // A node without listen addresses is never dialable.
     return addresses.some(({ dialable }) => dialable === false) || this.#claims?.length === 0 ? false : 'unknown'
   }
 
@@ -182,21 +182,20 @@ export class ReachabilityCheck {
     if (isNews && dialable !== 'unknown')
       this.#init.log.info(
         { addresses },
-        dialable ? 'this node can be dialled' : 'this node cannot be dialled: it works by the connections it opens'
+        dialable ? 'this node can be dialled' : 'this node cannot be dialled: using outbound connections only'
       )
     this.#init.onChange(dialable)
   }
 }
 
-/** True for a public address that is none of those of this node, such as that of its router. */
+/** Whether an address is public and not one of ours, such as a NAT's. */
 function isFar(address: string, claims: readonly string[]): boolean {
   return !claims.includes(address) && scopeOf(endpointOf(multiaddr(address))?.ip ?? '') === 'public'
 }
 
 /**
- * Leaves out results that a peer cannot know. It can know those of our addresses, and of our ports at one more IP
- * address where it sees us, that of a router that forwards them.
- * @param local loopback counts
+ * Keeps results for our claimed addresses, and for our ports on one other IP address (a forwarding router).
+ * @param local accept loopback addresses
  */
 export function plausibleResults(
   results: readonly DialBackResult[],

@@ -10,26 +10,26 @@ import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 import { withId, RelayTransport } from '../libp2p/relay-transport.ts'
 
 const LOOK_MS = 10_000
-/** Peers say again and again what they can do, and each look goes through all that are connected. */
+/** Debounces identify events, which peers can repeat, since each poll scans all connections. */
 const SOON_MS = 500
-/** Relays at a time, on different hosts: a single one could keep everybody away. */
+/** Concurrent relays, on different hosts, so that no single one can isolate this node. */
 const RELAYS = 3
-/** While there is another relay, one that refused is not asked again for so long. */
+/** How long a relay that refused is skipped, provided another is in use. */
 const REFUSED_MS = 10 * 60_000
 
 interface RelayKeeperInit {
   readonly node: Libp2p
   readonly own: OwnAddresses
   readonly relays: RelayTransport
-  /** whether the owner named a peer; default: none */
+  /** whether a peer has a configured address; default never */
   readonly isTold?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
 
 /**
- * Keeps reservations at a few relays while this node cannot be dialled, so that others reach it there. One ends with
- * its connection, so this looks every ten seconds and whenever a peer connects.
+ * Maintains reservations at a few relays while this node cannot be dialled. A reservation is lost with its connection,
+ * so this polls every ten seconds and when a peer connects.
  */
 export class RelayKeeper {
   readonly #init: RelayKeeperInit
@@ -54,7 +54,7 @@ export class RelayKeeper {
 
   start(): void {
     this.#init.relays.onNotRenewed = (relay, { message: why }) =>
-      this.#init.log.warn({ relay, why }, 'a relay has not renewed the place of this node, which asks again')
+      this.#init.log.warn({ relay, why }, 'a relay has not renewed the reservation; retrying')
     this.#init.node.addEventListener('peer:identify', this.#onIdentify)
     this.#timer = setInterval(() => this.look(), LOOK_MS)
     this.#timer.unref()
@@ -68,19 +68,19 @@ export class RelayKeeper {
     await this.#working
   }
 
-  /** Turns the search for a relay on, or off: then the reservation is given back. */
+  /** Enables relaying, or disables it and releases the reservations. */
   want(wanted: boolean): void {
     this.#wanted = wanted
     this.look()
   }
 
-  /** The first relay in use and when its reservation ends; undefined without one. */
+  /** The first relay in use and its reservation's expiry. */
   view(): { readonly peer: string; readonly expires: number } | undefined {
     const [first] = this.#wanted ? this.#init.relays.held() : []
     return first === undefined ? undefined : { peer: first.connection.remotePeer.toString(), expires: first.expires }
   }
 
-  /** Finds relays if some are missing, or gives them back if they are not wanted. */
+  /** Acquires missing reservations, or releases unwanted ones. */
   look(): void {
     if (this.#stopped || this.#working !== undefined) return
     this.#working = this.#look()
@@ -93,7 +93,7 @@ export class RelayKeeper {
   async #look(): Promise<void> {
     const { node, own, relays, isTold, log, clock } = this.#init
     if (!this.#wanted) return await relays.closeListeners()
-    // each may take seconds to refuse, and a host can have any number of them
+    // Skip a host after one refusal: each can take seconds, and a host can run any number of relays.
     const refusing = new Set<string>()
     for (const connection of await this.#candidates()) {
       const peer = connection.remotePeer.toString()
@@ -101,7 +101,7 @@ export class RelayKeeper {
       const held = relays.held().map(place => hostOrPeer(place.connection))
       if (this.#stopped) return
       if (!this.#isNeeded(connection)) continue
-      // any connection to it may be the one that is used
+      // libp2p may use any of the connections to this peer.
       const isHeld = node.getConnections(connection.remotePeer).some(any => held.includes(hostOrPeer(any)))
       const isSpare = refusing.has(host) || isHeld || (held.length > 0 && this.#hasRefused(peer))
       if (isSpare && isTold?.(peer) !== true) continue
@@ -112,12 +112,14 @@ export class RelayKeeper {
       } catch (error) {
         refusing.add(host)
         this.#refused.set(peer, clock.now())
-        log.debug({ relay: peer, why: errorMessage(toError(error)) }, 'a relay gives no reservation')
+        log.debug({ relay: peer, why: errorMessage(toError(error)) }, 'relay reservation failed')
       }
     }
   }
 
-  /** One that the owner named always is: workers were given the address there, and strangers could fill all places. */
+  /**
+   * A configured relay is always needed: workers were given that address, and untrusted relays could fill all slots.
+   */
   #isNeeded({ remotePeer }: Connection): boolean {
     const { relays, isTold } = this.#init
     const peer = remotePeer.toString()
@@ -146,7 +148,7 @@ async function serves(node: Libp2p, peer: PeerId): Promise<boolean> {
   try {
     return (await node.peerStore.get(peer)).protocols.includes(RELAY_V2_HOP_CODEC)
   } catch {
-    // it has gone, or libp2p does not know its protocols yet
+    // The peer is gone or not identified yet.
     return false
   }
 }

@@ -3,13 +3,13 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import { endpointOf, isRelayed, publicNetwork, scopeOf, sharedAddress } from '../addresses.ts'
 
 /**
- * Returns what lists the public IPv4 addresses at which connected peers say that they see this node: one of each site,
- * and first those that most sites name. Any may be a lie.
+ * Tracks this node's public IPv4 addresses as observed by peers. The returned function ranks them with one vote per
+ * subnet. Any may be forged.
  */
 export function watchSeenAt(node: Pick<Libp2p, 'addEventListener' | 'getConnections'>): () => readonly string[] {
   const told = new WeakMap<Connection, string>()
   node.addEventListener('peer:identify', ({ detail: { connection, observedAddr } }) => {
-    // an honest peer would name the relay, and a liar have a say through each
+    // An honest peer would report the relay's address, and a malicious one would get a vote per relay.
     if (isRelayed(connection.remoteAddr)) return
     const ip = observedAddr === undefined ? undefined : endpointOf(observedAddr)?.ip
     if (ip !== undefined && isIPv4(ip) && scopeOf(ip) === 'public') told.set(connection, ip)

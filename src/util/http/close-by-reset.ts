@@ -1,13 +1,13 @@
 import type { Socket } from 'node:net'
 
-/** What Node gives the bytes of a socket to. */
+/** Node's internal socket read callback. */
 interface Reading {
   readonly _handle?: { onread: () => void } | null
 }
 
 /**
- * Has a connected socket reset, whoever destroys it. The system would keep megabytes for minutes where the other side
- * reads no more, and no limit counts them. Nothing is seen of it where both have ended, and all was sent.
+ * Makes a connected socket close with RST when destroyed. If the peer has stopped reading, the kernel would otherwise
+ * hold megabytes of unaccounted send buffer for minutes. Has no visible effect after a clean shutdown.
  */
 export function closeByReset(socket: Socket, isWanted = (): boolean => true): void {
   const [final, destroy] = [socket._final.bind(socket), socket._destroy.bind(socket)]
@@ -23,19 +23,19 @@ export function closeByReset(socket: Socket, isWanted = (): boolean => true): vo
   }
   socket._destroy = (error, done) => {
     const close = (): void => {
-      // as it counts as destroyed already, this only says how
+      // The socket is already marked destroyed, so this only selects RST.
       if (socket.bytesWritten > 0 && isWanted()) socket.resetAndDestroy()
       destroy(error, done)
     }
-    // in the moment that this takes a reset fails, and leaves the socket open for good
+    // A reset during shutdown fails and leaks the socket.
     if (ending === undefined) return close()
     void ending.then(close)
-    // Node would take bytes that come meanwhile for the number of an error, and throw where nothing can catch it
+    // Node would misread the size of data arriving meanwhile as an errno, and throw an uncatchable error.
     const { _handle: handle } = socket as Reading
     if (handle) handle.onread = () => undefined
   }
 }
 
-/** The same for a socket without TLS that is still connecting. */
+/** `closeByReset` for a plain TCP socket that is still connecting. */
 export const resetAtClose = <Dialled extends Socket>(socket: Dialled): Dialled =>
   socket.once('connect', () => closeByReset(socket))

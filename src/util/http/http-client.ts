@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { constants, createGunzip } from 'node:zlib'
 import { Agent, type buildConnector, type Dispatcher } from 'undici'
 
-/** Whether the content of an answer with this status is read. */
+/** Whether the body of a response with this status is read. */
 type IsRead = (status: number) => boolean
 
 interface ClientOptions extends Omit<Agent.Options, 'connect'> {
@@ -12,7 +12,9 @@ interface ClientOptions extends Omit<Agent.Options, 'connect'> {
   readonly isRead?: IsRead
 }
 
-/** What `fetch` asks servers of others by: no answer holds more memory, time or connections than its content needs. */
+/**
+ * A `fetch` dispatcher for untrusted servers. A response's memory, time and connections are bounded by its content.
+ */
 export function boundedDispatcher({ connect, isRead = hasContent, ...options }: ClientOptions): Dispatcher {
   return new Agent({ ...options, connect: unpadded(connect) }).compose(packedOnce, headsOnly(isRead), unpacked)
 }
@@ -21,19 +23,19 @@ function hasContent(status: number): boolean {
   return status < 300 && status !== 204 && status !== 205
 }
 
-/** What a server may send beside content, at a time: for the head of an answer, and what has still to be parsed. */
+/** Allowance for non-content bytes: headers and unparsed input. */
 const SPARE_BYTES = 256 * 1024
-/** What it may send for a byte of content. One that is a chunk of its own takes six. */
+/** Wire bytes allowed per content byte. A one-byte HTTP chunk takes six. */
 const BYTES_FOR_ONE = 8
-const PADDED = 'its answer is padded with much that is no content'
+const PADDED = 'the response is padded excessively'
 
-/** How many bytes each connection may have brought by now. */
+/** The current limit on `bytesRead` for each socket. */
 const allowed = new WeakMap<Socket, number>()
 const socketOf = new WeakMap<object, Socket>()
 
 /**
- * Ends connections on which a server pads its answer. The library does not count blanks in a header, nor remarks on a
- * chunk, but keeps all that came with a byte that it needs: a head of 16 KiB could hold a gigabyte of memory.
+ * Closes connections with padded responses. undici does not count header whitespace or chunk extensions but retains
+ * their buffers, so 16 KiB of headers could pin a gigabyte.
  */
 function unpadded(dial: buildConnector.connector): buildConnector.connector {
   return (target, done) =>
@@ -45,13 +47,13 @@ function unpadded(dial: buildConnector.connector): buildConnector.connector {
 
 function watch(socket: Socket): void {
   allowed.set(socket, SPARE_BYTES)
-  // "on" would have it read before the library listens
+  // `on` would start reading before undici listens.
   socket.prependListener('readable', () => {
     if (socket.bytesRead - socket.readableLength > (allowed.get(socket) ?? 0)) socket.destroy(new Error(PADDED))
   })
 }
 
-// only here the library says on which connection an answer comes
+// The only place where undici exposes a request's socket.
 subscribe('undici:client:sendHeaders', message => {
   const { request, socket } = message as { readonly request: object; readonly socket: Socket }
   if (!allowed.has(socket)) return
@@ -67,20 +69,20 @@ subscribe('undici:request:bodyChunkReceived', message => {
   allowed.set(socket, Math.min(earned, socket.bytesRead + SPARE_BYTES))
 })
 
-/** The same for a request by Node's own client, which the libraries for buckets use. */
+/** The padding limit for Node's HTTP client, which the object storage SDKs use. */
 export function refusePadding(request: ClientRequest): void {
   let spare = SPARE_BYTES
   let reader: ClientRequest | IncomingMessage = request
   request.prependOnceListener('response', (answer: IncomingMessage) => {
     reader = answer
-    // a listener would have it flow before the library reads
+    // A data listener would start the flow before the SDK reads.
     const push = answer.push.bind(answer)
     answer.push = (content: Buffer | null) => {
       spare += BYTES_FOR_ONE * (content?.length ?? 0)
       return push(content)
     }
   })
-  // called when Node has parsed the piece
+  // Runs after Node has parsed the data.
   const count = ({ length }: Buffer): void => {
     spare = Math.min(spare - length, SPARE_BYTES)
     if (spare < 0) reader.destroy(new Error(PADDED))
@@ -92,18 +94,18 @@ export function refusePadding(request: ClientRequest): void {
 }
 
 /**
- * Refuses answers that are compressed more than once, before `fetch` sees them. It would unpack each level, and go on
- * after it was stopped: a few kilobytes would keep the threads busy for years that the database needs too.
- * Also other ways than gzip: for a few kilobytes br would hold 16 MiB, deflate 64, and zstd 128.
+ * Allows only a single layer of gzip, to stop decompression bombs. `fetch` inflates every layer and continues after an
+ * abort, so a few kilobytes could occupy the thread pool, which the database shares, for years. Other encodings pin
+ * too much memory: br 16 MiB, deflate 64, zstd 128.
  */
 const packedOnce: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) =>
   dispatch(askingForGzip(options), {
     onRequestStart: (...args) => handler.onRequestStart?.(...args),
     onResponseStart: (controller, status, headers, text) => {
       const [way = 'gzip', ...more] = String(headers['content-encoding'] ?? '').match(/gzip|deflate|br|zstd/gi) ?? []
-      if (more.length > 0) controller.abort(new Error('its answer is compressed more than once'))
+      if (more.length > 0) controller.abort(new Error('the response is compressed more than once'))
       else if (way.toLowerCase() !== 'gzip')
-        controller.abort(new Error(`its answer is compressed with ${way}, which was not asked for`))
+        controller.abort(new Error(`the response is compressed with ${way}, which was not requested`))
       else handler.onResponseStart?.(controller, status, headers, text)
     },
     onResponseData: (...args) => handler.onResponseData?.(...args),
@@ -111,7 +113,7 @@ const packedOnce: Dispatcher.DispatcherComposeInterceptor = dispatch => (options
     onResponseError: (...args) => handler.onResponseError?.(...args)
   })
 
-/** `fetch` would ask for the others too. It gives its headers as an object. */
+/** Restricts Accept-Encoding to gzip. `fetch` passes its headers as an object. */
 function askingForGzip(options: Dispatcher.DispatchOptions): Dispatcher.DispatchOptions {
   const headers = (options.headers ?? {}) as Record<string, string>
   if (headers['accept-encoding']?.includes('gzip') !== true) return options
@@ -119,8 +121,8 @@ function askingForGzip(options: Dispatcher.DispatchOptions): Dispatcher.Dispatch
 }
 
 /**
- * Ends an answer with its head where its content is not read: a refusal, or a redirect. `fetch` goes on without such
- * content, and its connection would stay open for good. After 421 not even a signal would end the one of its next try.
+ * Ends a response after its headers if the body will not be read, as for errors and redirects. `fetch` would leak the
+ * connection, and after a 421 not even an abort closes that of the retry.
  */
 const headsOnly =
   (isRead: IsRead): Dispatcher.DispatcherComposeInterceptor =>
@@ -130,14 +132,14 @@ const headsOnly =
     return dispatch(options, {
       onRequestStart: (...args) => handler.onRequestStart?.(...args),
       onResponseStart: (controller, status, ...more) => {
-        // the answer is yet to come: `fetch` would pause the connection, which has no time limit then
+        // Drop 1xx responses: `fetch` would pause the connection, which disables its timeout.
         if (status < 200) return
         handler.onResponseStart?.(controller, status, ...more)
         if (isRead(status) || controller.aborted) return
         rest = {}
         handler.onResponseEnd?.(controller, {})
-        // where all has come with the head, this does nothing and the connection is used again
-        queueMicrotask(() => controller.abort(new Error('this answer is not read')))
+        // A no-op if the body came with the headers, so the connection is reused.
+        queueMicrotask(() => controller.abort(new Error('response body discarded')))
       },
       onResponseData: (...args) => rest.onResponseData?.(...args),
       onResponseEnd: (...args) => rest.onResponseEnd?.(...args),
@@ -145,7 +147,7 @@ const headsOnly =
     })
   }
 
-/** Unpacks gzip in place of `fetch`, which would read blocks without content for as long as they come. */
+/** Inflates gzip here, because `fetch` would read empty blocks indefinitely. */
 const unpacked: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) => {
   let rest = handler
   return dispatch(options, {
@@ -164,9 +166,9 @@ function gunzipFor(
   handler: Dispatcher.DispatchHandler,
   source: Dispatcher.DispatchController
 ): Dispatcher.DispatchHandler {
-  // as browsers do, it takes an answer without its last block
+  // Tolerate a missing final block, as browsers do.
   const gunzip = createGunzip({ finishFlush: constants.Z_SYNC_FLUSH })
-  // a reader that takes its time keeps the unpacking waiting, and that the connection
+  // Propagate backpressure from the reader through gunzip to the connection.
   const flow = { pause: () => gunzip.pause(), resume: () => gunzip.resume() } as unknown as typeof source
   let spare = SPARE_BYTES
   gunzip
@@ -177,14 +179,14 @@ function gunzipFor(
     .on('drain', () => source.resume())
     .on('end', () => {
       handler.onResponseEnd?.(flow, {})
-      // something else may follow it, without end
+      // Unlimited trailing data may follow.
       gunzip.destroy()
     })
     .on('error', error => handler.onResponseError?.(flow, error))
-    // where all has come, this does nothing
-    .on('close', () => source.abort(new Error('this answer is read no further')))
+    // A no-op if the response is complete.
+    .on('close', () => source.abort(new Error('response body closed')))
   return {
-    // `fetch` does not know this way, and its caller still sees that length and ranges are not of the content
+    // `fetch` ignores this encoding, while callers still see that length and ranges refer to compressed bytes.
     onResponseStart: (_, status, headers, text) =>
       handler.onResponseStart?.(flow, status, { ...headers, 'content-encoding': 'unpacked' }, text),
     onResponseData: (_, piece) => {

@@ -2,16 +2,16 @@ import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { isIP } from 'node:net'
 import pLimit from 'p-limit'
 
-/** The system looks up two names at a time. One place stays free for those that the node's owner chose. */
+/** libuv runs two getaddrinfo calls at a time. One slot stays free for names that the owner configured. */
 const oneByOne = pLimit(1)
-/** Longest wait for the other place, milliseconds. */
+/** Maximum wait for the remaining slot. */
 const WAIT_MS = 2000
-/** Asks without a thread, but knows neither the system's own list of hosts nor its other sources. */
+/** Needs no thread, but ignores /etc/hosts and other NSS sources. */
 const nameServers = new dns.promises.Resolver({ timeout: 2000, tries: 2 })
-/** Addresses of a name that count, of IPv4 and of IPv6 each. */
+/** Addresses used per IP family. */
 const MOST_ADDRESSES = 8
 
-/** Looks up a name that others chose. It can have thousands of addresses: to check and try all would take seconds. */
+/** Resolves an untrusted name. Truncates the result, since checking thousands of addresses would take seconds. */
 export async function addressesOfName(name: string, options: LookupOptions = {}): Promise<LookupAddress[]> {
   const seen: Record<number, number> = {}
   const found = await allAddresses(name, options)
@@ -19,12 +19,12 @@ export async function addressesOfName(name: string, options: LookupOptions = {})
 }
 
 /**
- * The system has one line for all names, which none can leave: a few thousand whose servers are silent would keep it
- * for hours. So a name that has to wait is asked of the name servers directly.
+ * getaddrinfo calls share one queue and cannot be cancelled, so a few thousand unresponsive names would block it for
+ * hours. A lookup that waits too long queries DNS directly.
  */
 async function allAddresses(name: string, options: LookupOptions): Promise<LookupAddress[]> {
   const ofSystem = async (): Promise<LookupAddress[]> => await dns.promises.lookup(name, { ...options, all: true })
-  // no server is asked for these
+  // These need no DNS query.
   if (name === 'localhost' || isIP(name) !== 0) return await ofSystem()
   return await new Promise((resolve, reject) => {
     let isLate = false

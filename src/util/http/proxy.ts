@@ -5,7 +5,7 @@ import { unescape } from 'node:querystring'
 import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 
-// The proxy variables. undici's own proxy agent makes its connections itself, past the address checks.
+// Support for the proxy environment variables. undici's proxy agent would bypass the SSRF address checks.
 
 export interface Target {
   /** `http:` or `https:` */
@@ -68,7 +68,7 @@ function loginOf({ username, password }: URL): Record<string, string> {
 /** Connects through a proxy; undefined where the target is dialled directly. */
 export type Tunnel = (target: Target, signal?: AbortSignal) => Promise<Socket> | undefined
 
-/** @param check refuses a target, or gives the host to ask the proxy for */
+/** @param check rejects a target, or returns the host to request from the proxy */
 export function tunnelByEnvironment(check?: (target: Target) => Promise<string>): Tunnel {
   const open = async (proxy: URL, target: Target, signal?: AbortSignal): Promise<Socket> =>
     await openTunnel(proxy, { ...target, hostname: (await check?.(target)) ?? target.hostname }, signal)

@@ -8,11 +8,11 @@ import { rest } from '../breaks.ts'
 import { closeByReset, resetAtClose } from './close-by-reset.ts'
 import type { Tunnel } from './proxy.ts'
 
-/** Longest time until a connection is encrypted, milliseconds. */
+/** Timeout for connecting and the TLS handshake. */
 const HANDSHAKE_MS = 10_000
-/** A piece that TLS takes longer for is costly, milliseconds. One of content takes a tenth of that. */
+/** A read that takes TLS longer than this is expensive. Application data takes a tenth. */
 const COSTLY_MS = 5
-/** Until then all pieces take turns: the next connection may have a costly one too. */
+/** Until this time all reads are queued, since other connections may have expensive ones too. */
 let calmAt = 0
 
 interface ConnectorOptions extends Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'> {
@@ -20,19 +20,19 @@ interface ConnectorOptions extends Pick<TcpNetConnectOpts, 'lookup' | 'autoSelec
 }
 
 /**
- * How `fetch` connects to servers of others.
- * @param signal ends connections that are not made yet, which that of `fetch` does not
+ * The `fetch` connector for untrusted servers.
+ * @param signal aborts pending connections, which the signal of `fetch` does not
  */
 export function connectorInTurns(
   { tunnel, ...options }: ConnectorOptions,
   signal?: AbortSignal
 ): buildConnector.connector {
-  // its types do not say that it returns the socket, and takes any stream
+  // The types omit that it returns the socket and accepts any stream.
   const dial = buildConnector(options) as (target: object, done: buildConnector.Callback) => TLSSocket
   const connect = (target: buildConnector.Options, done: buildConnector.Callback, proxied?: Socket): void => {
     if (proxied !== undefined && target.protocol !== 'https:') return done(null, proxied)
-    // not as an option of the socket: Node would keep each one for as long as the signal
-    const giveUp = (): void => void socket.destroy(new Error('the connection is not wanted any more'))
+    // Not the socket's `signal` option: Node would retain every socket for the signal's lifetime.
+    const giveUp = (): void => void socket.destroy(new Error('the connection attempt was aborted'))
     const end: buildConnector.Callback = (...result) => {
       signal?.removeEventListener('abort', giveUp)
       done(...result)
@@ -53,11 +53,10 @@ export function connectorInTurns(
 }
 
 /**
- * Connects to a server of others with TLS. Node checks all certificates that come, in this thread and also when none is
- * trusted: made-up ones take seconds, and many connections would stop the process for the sum of their times. So TLS
- * gets its bytes from here, in turns until it has begun. Later it can be sent keys and tickets without end, which take
- * 3 seconds a megabyte: then the turns come back.
- * @param secure begins TLS on a stream
+ * Opens a TLS connection whose CPU use is scheduled fairly. Node verifies certificates on the main thread, even
+ * untrusted ones, and crafted ones take seconds. So handshake input goes through a round-robin queue. Queueing resumes
+ * if the server later floods key updates or session tickets, which cost 3 s per megabyte.
+ * @param secure starts TLS on a stream
  * @param proxied an open tunnel to the address
  */
 export function connectInTurns(
@@ -65,13 +64,13 @@ export function connectInTurns(
   secure: (stream: Duplex) => TLSSocket,
   proxied?: Socket
 ): TLSSocket {
-  /** takes the piece that waits for its turn out of the line; all else comes behind it */
+  /** cancels the queued read; later input waits behind it */
   let leaveLine: (() => void) | undefined
   const tcp = (proxied ?? new Socket({ allowHalfOpen: true })).setNoDelay().pause()
   const stream = new Duplex({
-    // TLS may have more for its reader after both ends
+    // TLS may still have data to deliver after both sides have ended.
     autoDestroy: false,
-    // a piece that waited in it would be worked on outside of its turn
+    // Buffered data would be processed outside its time slice.
     readableHighWaterMark: 0,
     read: () => leaveLine === undefined && tcp.resume(),
     write: (bytes: Buffer, _, done) => tcp.write(bytes, done),
@@ -79,20 +78,20 @@ export function connectInTurns(
   })
   stream.cork()
   const socket = secure(stream)
-  // it takes this from the stream: once its server had ended it, it would stay in the pool for the next request
+  // Inherited from the stream, this would keep a socket pooled after the server closed it.
   socket.allowHalfOpen = false
   let site = address.host ?? ''
   if (proxied !== undefined) stream.uncork()
   else
     tcp.connect(address, () => {
-      // an address, or the network of a customer on IPv6
+      // An IPv4 address or an IPv6 /48.
       site = (tcp.remoteAddress ?? '').split(':', 3).join()
       closeByReset(tcp)
       stream.uncork()
     })
   const fail = (error: Error): void => void socket.destroy(error)
   const late = setTimeout(() => {
-    // the libraries for buckets try again after this code
+    // The object storage SDKs retry on this code.
     fail(Object.assign(new Error(`${address.host ?? 'its server'} did not answer in time`), { code: 'ETIMEDOUT' }))
   }, HANDSHAKE_MS).unref()
   const hasHandshake = recordReader()
@@ -105,25 +104,25 @@ export function connectInTurns(
     try {
       stream.push(piece)
     } catch (error) {
-      // the readers of the connection run in here: their error would end the line for all
+      // Readers run synchronously here, and their error would stop the shared queue.
       fail(error as Error)
     }
     const ms = performance.now() - start
-    // a busy machine is no fault of the server
+    // Cap by CPU time, so that local load is not charged to the server.
     if (cpu !== undefined) countStall(site, Math.min(ms, process.cpuUsage(cpu).user / 1000))
-    // not for handshakes: they take turns anyway, and a row of them would leave all content a piece a turn
+    // Handshakes are queued anyway, and counting them would throttle all downloads.
     else if (ms > COSTLY_MS) calmAt = start + 2 * ms
     if (tcp.readableEnded) stream.push(null)
   }
   tcp.on('data', (piece: Buffer) => {
-    // a second handshake would bring certificates again
-    if (hasHandshake(piece) && isSecure) return fail(new Error('its server begins with TLS a second time'))
+    // Renegotiation would bring more certificates.
+    if (hasHandshake(piece) && isSecure) return fail(new Error('the server attempted TLS renegotiation'))
     if (isSecure && performance.now() > calmAt) pass(piece)
     else leaveLine = inTurn(site, () => pass(piece))
     if (leaveLine !== undefined || stream.isPaused()) tcp.pause()
   })
   tcp.on('end', () => leaveLine === undefined && stream.push(null)).on('error', fail)
-  // Node has no listener for errors between two requests, and after a change of protocol
+  // Node has no error listener between requests or after a protocol upgrade.
   socket.on('error', fail).once('secureConnect', () => {
     isSecure = true
     clearTimeout(late)
@@ -133,13 +132,13 @@ export function connectInTurns(
     leaveLine?.()
     tcp.destroy()
   })
-  // a connection that is not in use keeps no command from ending
+  // An idle connection must not keep the process alive.
   return Object.assign(socket, { ref: () => tcp.ref() && socket, unref: () => tcp.unref() && socket })
 }
 
-/** No honest piece of a handshake takes so long, milliseconds. */
+/** No honest handshake read takes this long. */
 const STALL_MS = 100
-/** A site has so many milliseconds for such pieces. With turns alone, all other handshakes would be too late. */
+/** Stall budget per subnet, in milliseconds. With queueing alone, other handshakes would time out. */
 const STALLS = { perSecond: 10, atOnce: 1000 }
 const stalls = new RateLimiter(STALLS)
 
@@ -153,13 +152,13 @@ function isInDebt(site: string): boolean {
   return stalls.isExceeded(site, performance.now())
 }
 
-/** Pieces share a turn until it has taken so long, milliseconds: on a busy node, turns are too few for one each. */
+/** Reads are batched up to this long: a busy node has too few event loop turns for one each. */
 const TURN_MS = 20
-/** A site has one place in the line: other servers need not wait for all its connections. */
+/** Round robin by subnet, so that one server's many connections do not delay others. */
 const line = new Map<string, Set<() => void>>()
 let isServing = false
 
-/** Returns what takes the work out of the line. */
+/** Queues work and returns a function that cancels it. */
 function inTurn(site: string, work: () => void): () => void {
   const ofSite = line.get(site) ?? new Set()
   line.set(site, ofSite.add(work))
@@ -186,10 +185,10 @@ async function serveLine(): Promise<void> {
   isServing = false
 }
 
-/** A record of TLS begins with its type, two bytes of version and two of length. */
+/** A TLS record header: type, two version bytes, two length bytes. */
 const [HEAD_BYTES, HANDSHAKE] = [5, 22]
 
-/** Follows the records on a connection, and says of each piece whether it has a part of one of a handshake. */
+/** Tracks TLS record boundaries, and reports whether each buffer overlaps a handshake record. */
 function recordReader(): (piece: Buffer) => boolean {
   let [type, inHead, length, at] = [0, 0, 0, 0]
   return piece => {
