@@ -4,7 +4,7 @@ import { attemptIsOpen, type AttemptState, moveAttempt } from '../model/states.t
 import { type AttemptId, attemptKey, type Usage } from '../model/task.ts'
 import { countsOf } from '../util/counts.ts'
 
-/** One lease of a chunk. Its state says what else is known of it. Times are the coordinator's milliseconds. */
+/** One lease of a chunk, discriminated by state. Times are milliseconds on the coordinator's clock. */
 export type Attempt = RunningAttempt | CommittedAttempt | RevealedAttempt | EndedAttempt
 
 /** The worker has the chunk, or is about to. */
@@ -12,109 +12,109 @@ export interface RunningAttempt extends Lease {
   state: 'LEASED' | 'RUNNING'
 }
 
-/** The worker is bound to a result that it has not shown yet. */
+/** The worker has committed to a result but not yet revealed it. */
 export interface CommittedAttempt extends Lease {
   state: 'COMMITTED'
   commitment: Commitment
   reveal: RevealRequest
 }
 
-/** The result is here. VERIFIED: it counts. SETTLED: it is paid. */
+/** The result is revealed. VERIFIED means accepted, SETTLED means paid. */
 export interface RevealedAttempt extends Lease {
   state: 'REVEALED' | 'VERIFIED' | 'SETTLED'
   result: Result
 }
 
-/** The attempt came to nothing. What the worker had shown until then is kept. */
+/** An unsuccessful attempt. Keeps any commitment and result it had. */
 export interface EndedAttempt extends Lease {
   state: 'DECLINED' | 'EXPIRED' | 'FAILED' | 'REJECTED' | 'RECALLED' | 'REVOKED'
   readonly reason: Reason
-  /** it was no fault of the worker, as when content did not get through: it may have the chunk again from then on */
+  /** when the worker may lease the chunk again; set if it was not at fault, as after a failed transfer */
   retryAtMs?: number
   /** it was revoked after its worker was paid */
   readonly isPaid?: true
 }
 
-/** Every attempt has these, whatever became of it. */
+/** Fields common to all states. */
 interface Lease {
   readonly epoch: number
   readonly worker: string
-  /** the host network of a stranger, where it is known and counts */
+  /** an untrusted worker's host network, if known and relevant */
   network?: string
-  /** the numeric class it runs in, where results compare only within one */
+  /** set if results are comparable only within a numeric class */
   readonly numericClass?: string
-  /** its result alone decides: its worker was trusted when it was leased, and was not struck since */
+  /** its result alone decides: the worker was trusted at lease time and has had no strike since */
   trusted: boolean
-  /** the most its result is paid, and once it is accepted what it is paid; units */
+  /** maximum payment, and the actual payment after acceptance; units */
   price: bigint
-  /** the time for which it is paid that much, until its pay is known, milliseconds */
+  /** the run time that the maximum payment covers; unset once the payment is known */
   mostMs?: number
-  /** its worker was one of the owner's own machines when it was leased: the price is counted, and costs nothing */
+  /** leased to an own worker: the price is recorded but not charged */
   readonly own?: true
-  /** its worker shows the result without a commitment */
+  /** the worker reveals without a commitment */
   readonly showsAtOnce?: true
-  /** its worker was drawn by lot when a result had been shown already, or it is a copy of such an attempt */
+  /** its worker was drawn at random after a reveal, or it is a speculative copy of such an attempt */
   isCheck?: true
-  /** its worker was not proven when it was leased, in a job that goes by reputation */
+  /** leased to an unproven worker, in a job that uses reputation */
   readonly ofNewcomer?: true
-  /** its result had to be checked again, as its worker failed another check */
+  /** its result needed reverification because the worker failed another check */
   isDoubted?: true
-  /** it was leased when no worker could take its chunk within its credit */
+  /** leased when no worker could take the chunk within its credit limit */
   readonly isExtra?: true
-  /** empty where nothing is held: for runs of the coordinator itself and of own machines, which cost nothing */
+  /** empty for reference runs and own workers, which are free */
   readonly holdId: string
   readonly leasedAt: number
-  /** leases that its slot had before this one, on average */
+  /** mean number of leases queued ahead of it per slot */
   readonly ahead: number
   /** from lease to commit, before κ, milliseconds (market/estimate.ts); reference runs have none */
   readonly expectedMs?: number
   expiresAt: number
-  /** how long it waited for a slot; set when it gives the slot up */
+  /** time spent waiting for a slot; set when the slot is released */
   queuedMs?: number
-  /** when its run ended, if no commitment tells that */
+  /** end of the run, if there is no commitment to date it */
   endedAt?: number
-  /** as the worker reports it */
+  /** self-reported by the worker */
   usage?: Usage
   /** reference runs have none */
   commitment?: Commitment
   result?: Result
 }
 
-/** A worker's promise of one result, made before it could see any other. */
+/** Binds a worker to its result before it can see any other. */
 interface Commitment {
-  /** hex; empty where the result was shown at once */
+  /** hex; empty if the commit phase was skipped */
   readonly hash: string
   at: number
-  /** when the slot it ran in became free, as far as commits tell; 0: before any */
+  /** when its slot became free, inferred from commits; 0 before the first */
   slotFreeAt?: number
-  /** the batch it is audited with, and its place there */
+  /** its audit batch and position in it */
   batch?: { readonly id: string; readonly place: number }
-  /** it was drawn to be audited, and by whom */
+  /** set if drawn for an audit: who may run it */
   auditBy?: 'any' | 'trusted'
 }
 
-/** How far the coordinator is with having a committed result shown. */
+/** Progress of the reveal of a committed result. */
 interface RevealRequest {
-  /** when the result was asked for last; undefined before the first time */
+  /** time of the latest request, if any */
   askedAt?: number
-  /** when it was asked for first since the worker last showed it; default: `askedAt` */
+  /** time of the first request since the last reveal; default: `askedAt` */
   since?: number
-  /** the result was shown, and its content is on its way */
+  /** revealed, with the content still in transit */
   isComing?: boolean
-  /** times its content could not be had after it was shown */
+  /** failed content transfers after a reveal */
   lost: number
 }
 
 interface Result {
   /** hex, see `resultHash` */
   readonly value: string
-  /** value of another result of the chunk that the app's comparator holds it equal to */
+  /** another result's value that the app's comparator considers equivalent */
   sameAs?: string
-  /** left out once they are listed with the chunk */
+  /** dropped once the list is stored with the chunk */
   files?: readonly FileRef[]
-  /** only in the store: they are in `LONG_LISTS` */
+  /** stored form only: the file list is in `LONG_LISTS` */
   isLong?: true
-  /** hex: its worker's signature over what it ran and what came of it */
+  /** hex: the worker's signature over the task and its result */
   readonly attestation: string
 }
 
@@ -139,19 +139,19 @@ export function openAttempts({ attempts }: Attempted): Attempt[] {
   return attempts.filter(({ state }) => attemptIsOpen(state))
 }
 
-/** True once its worker has got the price, whether the result still counts or not. */
+/** Whether the worker was paid, even if the result was revoked later. */
 export function isPaid(attempt: Attempt): boolean {
   return attempt.state === 'SETTLED' || 'isPaid' in attempt
 }
 
-/** The host of a worker or an attempt. One whose address does not count is a host by itself. */
+/** The host of a worker or attempt. Without a host network, each peer is its own host. */
 export function hostOf(
   of: { readonly network?: string } & ({ readonly peer: string } | Pick<Lease, 'worker'>)
 ): string {
   return of.network ?? ('peer' in of ? of.peer : of.worker)
 }
 
-/** True for an attempt of a stranger on this host. */
+/** Whether the attempt belongs to an untrusted worker on this host. */
 export function isOfHost(attempt: Attempt, network: string | undefined): boolean {
   return network !== undefined && attempt.network === network
 }
@@ -161,29 +161,29 @@ export function revealedAttempts(chunk: Attempted): RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED')
 }
 
-/** Those of them whose result has this value. */
+/** Revealed attempts with this value. */
 export function holdersOf(chunk: Attempted, value: string): readonly RevealedAttempt[] {
   return revealedAttempts(chunk).filter(({ result }) => result.value === value)
 }
 
-/** Those of them that are no checks. All checks of a chunk were drawn after these values were shown. */
+/** Revealed attempts other than checks. All of a chunk's checks were drawn after these reveals. */
 export function firstResults(chunk: Attempted): readonly RevealedAttempt[] {
   return revealedAttempts(chunk).filter(({ isCheck }) => isCheck !== true)
 }
 
-/** The checks that a chunk has count as other runs from now on. */
+/** Demotes a chunk's checks to ordinary runs. */
 export function forgetChecks(chunk: Attempted): void {
   for (const attempt of openAttempts(chunk)) delete attempt.isCheck
 }
 
-/** Attempts whose result was shown, and whose files did not come. */
+/** Attempts that were revealed but whose files never arrived. */
 export function undelivered(chunk: Attempted): EndedAttempt[] {
   return attemptsIn(chunk, 'EXPIRED').filter(
     ({ result, reason }) => result !== undefined && reason.code === 'RESULT_UNAVAILABLE'
   )
 }
 
-/** The value a result counts as: its own, or that of the result it is held equal to. */
+/** The value that a result votes for: its own, or that of an equivalent result. */
 export function countedValue({ result }: Attempt): string {
   return result?.sameAs ?? result?.value ?? ''
 }
@@ -196,7 +196,7 @@ export function resultsDiffer(chunk: Attempted): boolean {
   return new Set(revealedAttempts(chunk).map(countedValue)).size > 1
 }
 
-/** True while the result of an attempt is taken without a commitment: its worker is trusted still. */
+/** Whether the attempt may reveal without committing, which requires that its worker is still trusted. */
 export function mayShowAtOnce({ state, showsAtOnce, trusted }: Attempt): boolean {
   return showsAtOnce === true && trusted && (state === 'LEASED' || state === 'RUNNING')
 }
@@ -209,7 +209,10 @@ export function revealAttempt(attempt: Attempt, id: AttemptId, result: Result): 
   return become<RevealedAttempt>(attempt, id, { state: 'REVEALED', result })
 }
 
-/** Moves an attempt on in place, since others hold it. @throws NS_E_INTERNAL for a move there is not */
+/**
+ * Transitions an attempt in place, since it is shared by reference.
+ * @throws NS_E_INTERNAL on an illegal transition
+ */
 export function become<T extends Attempt>(
   attempt: Attempt,
   id: AttemptId,
@@ -220,16 +223,16 @@ export function become<T extends Attempt>(
   return Object.assign(attempt as Lease, change) as T
 }
 
-/** The files of results that are the same: not each of them keeps the list. */
+/** The file list of identical results, of which only some retain it. */
 export function agreedFiles(attempts: readonly RevealedAttempt[]): readonly FileRef[] | undefined {
   return attempts.find(({ result }) => result.files !== undefined)?.result.files
 }
 
-/** Characters of a path that take as much memory as another file does. */
+/** Path characters that use as much memory as one more list entry. */
 const CHARS_PER_FILE = 100
 const SIZES = new WeakMap<readonly { readonly path: string }[], number>()
 
-/** What a list of files takes as JSON, in files with short paths: strangers choose how long theirs are. */
+/** Size of a file list in short-path entries. Path length counts because untrusted workers control it. */
 export function listSize(files: readonly { readonly path: string }[] = []): number {
   const size =
     SIZES.get(files) ??
@@ -238,7 +241,7 @@ export function listSize(files: readonly { readonly path: string }[] = []): numb
   return size
 }
 
-/** True for a result that the coordinator made itself: that of a trusted worker has a commitment. */
+/** Whether the coordinator produced the result. A trusted worker's result has a commitment. */
 export function isReferenceRun({ trusted, commitment }: RevealedAttempt): boolean {
   return trusted && commitment === undefined
 }

@@ -1,15 +1,15 @@
 /** A worker's right to be leased chunks of a job at a fixed price. */
 export interface Award {
   readonly worker: string
-  /** for the estimated time of a chunk, units */
+  /** price for a chunk of the estimated duration, units */
   readonly price: bigint
-  /** that time, as it was announced, milliseconds */
+  /** the announced duration estimate */
   readonly estimatedMs: number
   readonly slots: number
   readonly validUntil: number
 }
 
-/** The awards of a job, by worker. Their slots are counted as they come and go: each lease asks for the sum. */
+/** A job's awards by worker. Keeps a running total of slots, which every lease reads. */
 export class Awards extends Map<string, Award> {
   #slots = 0
 

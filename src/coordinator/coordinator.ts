@@ -61,8 +61,8 @@ import { chaseReveals, onReveal, onRevealComing, onRevealLost } from '../verific
 import { onOffer, onWorkerDown, onWorkerUp, setOwnMachine } from './workers.ts'
 
 /**
- * One event of a coordinator. Deterministic: it gets everything it needs in the turn, and puts everything it decides
- * there. Throws only for requests (submit, abort, retry…) that are rejected, and then has changed nothing.
+ * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
+ * reject a request (submit, abort, retry…), and then before any change.
  */
 export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): void {
   const { state } = turn
@@ -87,7 +87,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       handleMessage(turn, event.peer, event.message)
       break
 
-    // a job's life
+    // job lifecycle
     case 'submit':
       submitJob(turn, event.record)
       break
@@ -192,7 +192,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
   attachedExtension(state)?.afterEvent(turn, event)
 }
 
-/** A step of a job may report when the job is removed already. */
+/** A job's effect may complete after the job was removed. */
 function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
   const isRequest = event.kind === 'abort' || event.kind === 'retry' || event.kind === 'remove'
   return !isRequest && 'jobId' in event && !turn.state.jobs.has(event.jobId)
@@ -200,13 +200,13 @@ function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
 
 function handleMessage(turn: Turn, peer: string, message: Message): void {
   const { state } = turn
-  // the content of a result may come when its worker has left and is forgotten: it counts all the same
+  // a result's content may arrive after its worker was disconnected and evicted, and is still valid
   if (message.reveal !== undefined) {
     onReveal(turn, peer, message.reveal)
     return
   }
   const worker = state.workers.get(peer)
-  // one that came back in another role could renew its leases, and never be asked for their results
+  // a peer that reconnected in another role could renew its leases without ever being asked to reveal
   if (worker?.connected !== true) return
   if (message.offer !== undefined) onOffer(turn, worker, message.offer)
   else if (message.drain !== undefined) {
@@ -240,7 +240,7 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
     const found = findAttempt(state, peer, message.log.attempt)
     if (found !== undefined) keepTaskLog(turn, found, message.log)
   }
-  // pay
+  // payment
   else if (message.receiptAck !== undefined) {
     delete worker.settleAsked
     onReceiptAck(turn, peer, message.receiptAck)
@@ -251,12 +251,12 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
 }
 
 /**
- * Open jobs of one user that a turn looks at. A look at one may go through all workers, and somebody may have thousands
- * that none of them can run.
+ * Open jobs processed per user and turn. Each may scan all workers, and a user can have thousands of unschedulable
+ * jobs.
  */
 const MOST_OF_ONE = 64
 
-/** The open jobs that a turn looks at: of a user with very many some, drawn by lot, and all of everybody else. */
+/** The open jobs to process in this turn, randomly sampled for users above the limit. */
 function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
   if (openJobs.size <= MOST_OF_ONE) return [...openJobs]
   const users = new Map<string, Job[]>()
@@ -272,10 +272,10 @@ function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
   })
 }
 
-/** Ticks come several times a second. After a longer gap what workers said meanwhile is yet to be read. */
+/** Ticks come several times a second. A longer gap means the process was paused and has unread messages. */
 const STOOD_STILL_MS = 2000
 
-/** Time has passed: ends overdue leases, asks again for missing results, pays, and finds stalled jobs. */
+/** Periodic work: expires leases, requests missing results again, pays, and detects stalled jobs. */
 function handleTick(turn: Turn): void {
   const { state, now } = turn
   tidyWhenDue(turn)
@@ -293,7 +293,7 @@ function handleTick(turn: Turn): void {
     countHosts(turn, job)
     chaseReveals(turn, job)
     reviewWaitingChunks(turn, job)
-    // also while one that asks nothing has room, and may not have the chunks that wait
+    // even if a free-of-charge worker has capacity, as it may be ineligible for the pending chunks
     findMoney(turn, job)
     copyStragglers(turn, job)
     leaveSlowClasses(turn, job)
@@ -304,7 +304,7 @@ function handleTick(turn: Turn): void {
   leaseExtraRun(turn, jobs.filter(isOpen))
   for (const worker of state.workers.values())
     if (!worker.connected && worker.inFlight.size === 0) state.workers.delete(worker.peer)
-  // each key that was ever paid has one, and a stranger can take a new key for each result
+  // skip idle channels: every key ever paid has one, and an untrusted peer can use a new key per result
   for (const { payee, owed } of state.channels.values()) if (owed.length > 0) turn.receiptsDue.add(payee)
   turn.sendDelayed(state.delayed.overdue(now))
 }
@@ -324,7 +324,7 @@ function isOpen({ record }: Job): boolean {
   return record.state === 'RUNNING' || record.state === 'STALLED'
 }
 
-/** The end of a turn: starts what the new state allows, once for all events of the turn. */
+/** Runs scheduling once, after all events of the turn. */
 export function finishCoordinatorTurn(turn: Turn): void {
   const jobs = jobsOfTurn(turn.state)
   const first = jobs.length === 0 ? 0 : turn.state.turnOfJob++ % jobs.length

@@ -11,7 +11,7 @@ export interface ResultToCheck {
 
 /** Work that a turn starts, once its writes are on disk. */
 export type CoordinatorEffect =
-  /** copies the files at the job's data source */
+  /** downloads the input from the job's data source */
   | { readonly kind: 'fetch-input'; readonly jobId: string }
   | { readonly kind: 'ingest'; readonly jobId: string }
   | { readonly kind: 'partition'; readonly jobId: string; readonly run: number }
@@ -23,14 +23,14 @@ export type CoordinatorEffect =
       readonly value: string
       readonly from: readonly string[]
       readonly files: readonly FileRef[]
-      /** set where the result is not accepted yet: the host that sends its files for the result checker */
+      /** for a result not yet accepted: the host that sends its files for the result checker */
       readonly unacceptedOf?: string
     }
-  /** files of results that count, as they are or as equal ones: they take nothing of their senders' room any more */
+  /** files of accepted or equivalent results stop counting against their senders' quota */
   | { readonly kind: 'accept-files'; readonly files: readonly FileRef[] }
-  /** no result has this value any more: its files are not fetched further, and no event follows */
+  /** cancels the fetch of a value that no result has any more; no event follows */
   | { readonly kind: 'stop-fetch'; readonly jobId: string; readonly chunk: number; readonly value: string }
-  /** shows the app's result checker one result, or two */
+  /** runs the app's result checker on one or two results */
   | {
       readonly kind: 'check-results'
       readonly jobId: string
@@ -44,9 +44,9 @@ export type CoordinatorEffect =
   | { readonly kind: 'deliver'; readonly jobId: string }
   /** stops every effect of the job that is still running */
   | { readonly kind: 'stop'; readonly jobId: string }
-  /** makes the receipt of an ended job; `receipt-made` follows */
+  /** builds a finished job's receipt; `receipt-made` follows */
   | { readonly kind: 'make-receipt'; readonly jobId: string }
-  /** deletes what nothing needs any more: what is left of removed and ended jobs, and of uploads */
+  /** garbage-collects unused uploads and the data of removed and finished jobs */
   | { readonly kind: 'tidy' }
   | {
       readonly kind: 'log'
@@ -56,7 +56,7 @@ export type CoordinatorEffect =
       readonly text: string
     }
   | { readonly kind: 'changed'; readonly jobId: string }
-  /** there is a later start of this coordinator: this one must end */
+  /** a newer incarnation of this coordinator exists, so this one must stop */
   | { readonly kind: 'superseded'; readonly incarnation: number; readonly worker: string }
   /** older entries may be archived */
   | { readonly kind: 'checkpointed'; readonly seq: number }

@@ -12,19 +12,19 @@ import type { MendedApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 
-/** Everything that can happen to a coordinator. */
+/** All inputs of the coordinator core. */
 export type CoordinatorEvent =
   | { readonly kind: 'start' }
   | { readonly kind: 'tick' }
   | { readonly kind: 'peer-up'; readonly peer: string; readonly role: string; readonly network?: string }
   | { readonly kind: 'peer-down'; readonly peer: string }
   | { readonly kind: 'message'; readonly peer: string; readonly message: Message }
-  /** a result was shown, and its content is on its way; then follows `message` or `reveal-lost` */
+  /** a revealed result's content is in transit; `message` or `reveal-lost` follows */
   | { readonly kind: 'reveal-coming'; readonly peer: string; readonly attempt: AttemptId }
-  /** its content could not be had, which cannot be shown to be its worker's fault */
+  /** the transfer failed, which cannot be attributed to the worker */
   | { readonly kind: 'reveal-lost'; readonly peer: string; readonly attempt: AttemptId }
   | { readonly kind: 'submit'; readonly record: JobRecord }
-  /** the files at the job's data source are here */
+  /** the input was downloaded from the job's data source */
   | { readonly kind: 'input-fetched'; readonly jobId: string; readonly files: readonly FileRef[] }
   | {
       readonly kind: 'chunks'
@@ -57,31 +57,31 @@ export type CoordinatorEvent =
     }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
-  /** the receipt of the job that ended then is stored */
+  /** the receipt for the run that finished at `endedAt` is stored */
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
   | { readonly kind: 'abort'; readonly jobId: string }
   | { readonly kind: 'remove'; readonly jobId: string }
   | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: MendedApp; readonly assembly?: Assembly }
-  /** the owner says that a machine is theirs, or no longer; or it joined with a code, and says what it is called */
+  /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
-  /** the operator gives a machine no more work, or some again; `atOnce` takes away what it runs */
+  /** the operator stops or resumes scheduling on a worker; `atOnce` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly atOnce?: boolean }
-  /** which programs this machine has, for apps that call them */
+  /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }
-  /** whether the disk of this coordinator has no room for results */
+  /** whether the coordinator's disk is too full for results */
   | { readonly kind: 'disk'; readonly isFull: boolean }
-  /** the operator adds money to a user's purse, units */
+  /** the operator funds a user's account, units */
   | {
       readonly kind: 'top-up'
       readonly user: string
       readonly amount: bigint
-      /** a request that is sent again with the same one adds nothing */
+      /** idempotency key */
       readonly key?: string
       readonly note?: string
     }
-  /** the operator lets a user spend here what a worker earns here; without a user, that ends */
+  /** the operator lets a user spend a worker's earnings; no user unlinks the worker */
   | { readonly kind: 'link-worker'; readonly worker: string; readonly user?: string }
-  /** the operator says how much a user's jobs may cost in a month, units; without a limit, whatever the purse has */
+  /** the operator sets or removes a user's monthly limit, units */
   | { readonly kind: 'limit-user'; readonly user: string; readonly limit?: bigint }
   /** a request to the extension */
   | { readonly kind: 'transaction'; readonly apply: (turn: Turn) => void }
@@ -90,7 +90,7 @@ export type CoordinatorEvent =
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPlace }
 
-/** Whether the files of these workers for a chunk wait, as their host has used its share of the disk. */
+/** Whether a fetch from these workers is blocked because their host has exhausted its disk quota. */
 export interface ResultsHeld {
   readonly kind: 'results-held'
   readonly jobId: string
@@ -99,29 +99,27 @@ export interface ResultsHeld {
   readonly isHeld: boolean
 }
 
-/** The files of a chunk's result are here, or these workers did not give theirs. */
+/** A result's files were stored, or the listed workers failed to deliver them. */
 export interface ResultsStored {
   readonly kind: 'results-stored'
   readonly jobId: string
   readonly chunk: number
-  /** of the result: the chunk may have another one by now */
+  /** identifies the result, as the chunk's value may have changed since */
   readonly value: string
   readonly stored: boolean
   readonly unavailableAt: readonly string[]
 }
 
-/**
- * The answer of an app's result checker. There is no verdict when it could not be run, which is not the app's fault.
- */
+/** A result checker's response. It has no verdict if the checker could not be run, which is not the app's fault. */
 export interface ResultsChecked {
   readonly kind: 'results-checked'
   readonly jobId: string
   readonly chunk: number
   readonly values: readonly string[]
   readonly verdict?: Verdict
-  /** why there is no verdict, or only `failed` */
+  /** explains a missing or `failed` verdict */
   readonly text?: string
-  /** workers that did not give the files of their result */
+  /** workers that failed to deliver their result files */
   readonly unavailableAt: readonly string[]
 }
 

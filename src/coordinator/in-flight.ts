@@ -2,14 +2,14 @@ import { leftOfRun } from '../market/estimate.ts'
 
 interface Held {
   readonly jobId: string
-  /** hash of what its task works on */
+  /** hash of the task's input */
   readonly input: string
   readonly expectedMs: number
   /** unset while it waits for a slot */
   begunAt?: number
 }
 
-/** The open leases of one worker, as `jobId/chunk/epoch`. The worker runs them in the order in which it got them. */
+/** A worker's open leases, keyed by `jobId/chunk/epoch`. The worker runs them in FIFO order. */
 export class InFlight {
   readonly #held = new Map<string, Held>()
   readonly #ofJob = new Map<string, number>()
@@ -38,20 +38,19 @@ export class InFlight {
     return this.#ofJob.get(jobId) ?? 0
   }
 
-  /** of these leases */
+  /** ids of the jobs with a lease here */
   get jobs(): Iterable<string> {
     return this.#ofJob.keys()
   }
 
-  /** True for the hash of what one of these tasks works on. */
   hasInput(sha256: string): boolean {
     return this.#ofInput.has(sha256)
   }
 
   /**
-   * @param input hash of what the task works on
-   * @param slots leases that the worker runs at a time
-   * @param expectedMs the machine time that it counts as among the jobs that wait
+   * @param input hash of the task's input
+   * @param slots the worker's concurrency
+   * @param expectedMs machine time charged to the job's fair share
    */
   add(key: string, input: string, slots: number, now: number, expectedMs = Infinity): void {
     const jobId = jobOf(key)
@@ -83,8 +82,8 @@ export class InFlight {
   }
 
   /**
-   * True when a further lease is expected to begin within so many milliseconds.
-   * @param runMs what a run of a job takes here; Infinity while that is not known
+   * Whether one more lease is expected to start within `ms`.
+   * @param runMs a job's run time on this worker; Infinity if unknown
    */
   beginsWithin(ms: number, slots: number, runMs: (jobId: string) => number, now: number): boolean {
     if (this.size < slots) return true

@@ -8,41 +8,41 @@ import type { Job, JobRecord } from './job-state.ts'
 import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 
-/** An app that takes the place of the one on which a job failed. */
+/** The app that replaces a failed job's app on retry. */
 export interface MendedApp extends EarlierApp {
-  /** what every task of it is given; there is none before the chunks of the job are counted */
+  /** its task spec; absent until the job is partitioned */
   readonly task?: BlobRef
 }
 
-/** Mended apps a job may have one after the other: its receipt lists them all. */
+/** Limit on successive apps per job, since the receipt lists them all. */
 const MOST_APPS = 16
 
 /**
- * The specification of a job that goes on with a mended app. The app before stays listed if chunks with its results are
- * kept, so that the receipt can say which app gave which result.
- * @throws NS_E_JOB_STATE when no chunk is left for the app, or the job got its chunks after the app was checked
+ * The job's spec with a replacement app. The previous app stays listed if any of its results are kept, so that the
+ * receipt can attribute them.
+ * @throws NS_E_JOB_STATE if no chunks remain, or the job was partitioned after the app was validated
  */
 export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): JobSpec {
   const { record, chunks } = job
   const { id, spec, chunkCount } = record
-  // workers would get the task of the app before, and be struck for not signing for this one
+  // workers would get the old task spec, then a strike for attesting to the wrong app
   if (task === undefined && job.task !== undefined)
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has changed while its new app was checked`, {
-      remedy: 'ask again'
+      remedy: 'try again'
     })
   const kept = chunks.filter(chunk => chunk.state === 'DECIDED')
   if (task !== undefined && kept.length === chunkCount)
     throw new NightshiftError('NS_E_JOB_STATE', `all ${kept.length} chunks of job ${id} are done: no app runs again`, {
-      remedy: `"nightshift job retry ${id}" goes on with the step that failed; for new results, submit a new job`
+      remedy: `"nightshift job retry ${id}" resumes the failed step; for new results, submit a new job`
     })
   const earlier = kept.some(chunk => (chunk.app ?? 0) === appPlace(spec))
     ? [...(spec.earlier ?? []), appOf(spec)]
     : (spec.earlier ?? [])
   if (earlier.length >= MOST_APPS)
-    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, which is the most`, {
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, the maximum`, {
       remedy: 'submit a new job'
     })
-  // an app without results leaves nothing behind: a job can be mended any number of times
+  // an app without results leaves no trace, so it can be replaced any number of times
   const { [spec.app.hash]: _, ...others } = spec.images ?? {}
   const stay = earlier.some(it => it.app.hash === spec.app.hash) ? spec.images : others
   return {
@@ -54,7 +54,7 @@ export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): 
   }
 }
 
-/** From now on the job runs this app. */
+/** Switches the job to the app in `spec`. */
 export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | undefined): void {
   const { record } = job
   record.spec = spec
@@ -71,7 +71,7 @@ export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | un
   Object.assign(job, appTerms(record))
 }
 
-/** The place of a job's app among all it had. */
+/** Index of the current app in the job's app history. */
 export function appPlace({ earlier }: Pick<JobSpec, 'earlier'>): number {
   return earlier?.length ?? 0
 }
@@ -81,7 +81,7 @@ function appOf({ app, params, images }: JobSpec): EarlierApp {
   return { app, params: params.app, ...(image === undefined ? {} : { images: { [app.hash]: image } }) }
 }
 
-/** What follows from a job's app. */
+/** Job fields derived from the app. */
 export function appTerms(record: JobRecord): Pick<Job, 'needs' | 'appClass'> {
   const { app, images } = record.spec
   return { needs: requirements(record), appClass: appClass(app, images?.[app.hash]?.config.sha256) }

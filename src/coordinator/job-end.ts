@@ -16,7 +16,7 @@ import { tellDraw, withheldResults } from '../verification/pipeline/audits.ts'
 import { doubtUnaudited } from '../verification/pipeline/failures.ts'
 import { doubtWorker } from '../verification/pipeline/strikes.ts'
 
-/** The output is whole and listed. It stays here, and is copied to the job's destination where there is one. */
+/** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
 export function takeOutputs(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
   if (job.record.state !== 'ASSEMBLING') return
   job.record.outputs = outputs
@@ -49,15 +49,12 @@ export function abortJob(turn: Turn, job: Job): void {
   endJob(turn, job, 'CANCELLED')
 }
 
-/**
- * Ends a job. Verified results are paid, open attempts recalled and their holds voided, and the rest of the budget goes
- * back.
- */
+/** Ends a job: pays verified results, recalls open attempts, voids their holds and refunds the remaining budget. */
 function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED'): void {
   const why = reason('JOB_ENDED', `job ${job.record.id} ended: ${state}`)
   dropLateResults(turn, job, why)
   settleJob(turn, job)
-  // else a liar would keep the files of each audited lie back until the job is given up, and never be caught
+  // or a malicious worker could escape penalties by withholding audited results until the job is abandoned
   for (const found of withheldResults(turn, job)) doubtWorker(turn, found)
   if (state === 'FAILED') doubtUnaudited(turn, job)
   for (const chunk of chunksAt(job, job.active)) {
@@ -96,14 +93,14 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   delete job.isReadingDoubted
   delete job.isTooLargeHere
   if (state !== 'FAILED') job.paidChunks.clear()
-  // a failed job keeps its pieces for a retry
+  // a failed job keeps its intermediate data for a retry
   if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))
   turn.effect({ kind: 'stop', jobId: job.record.id })
   job.record.receiptDue = true
   dueReceipt(turn, job)
 }
 
-/** Has the receipt of an ended job made, if it has none yet. */
+/** Requests a finished job's receipt if it is still due. */
 export function dueReceipt(turn: Turn, { record }: Job): void {
   if (record.receiptDue === true && jobEnded(record.state)) turn.effect({ kind: 'make-receipt', jobId: record.id })
 }
@@ -136,7 +133,7 @@ function returnEscrow(turn: Turn, job: Job): void {
   })
 }
 
-/** No attempt is open any more, so there should be no holds. After a defect they must not stay reserved. */
+/** Safety net: with no open attempts, a remaining hold is a bug and must not keep funds reserved. */
 function voidLeftHolds(turn: Turn, job: Job, escrow: string): void {
   if (turn.state.ledger.account(escrow).debitsPending === 0n) return
   const left = [...turn.state.ledger.holds()].filter(hold => hold.debit === escrow)
@@ -150,7 +147,7 @@ function voidLeftHolds(turn: Turn, job: Job, escrow: string): void {
   })
 }
 
-/** Moves a job, and notes how long it was in the state before. */
+/** Transitions a job and records the time spent in the previous state. */
 export function setState(turn: Turn, job: Job, state: JobState, why?: Reason): void {
   const { record } = job
   const before = record.state

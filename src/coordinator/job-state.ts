@@ -17,68 +17,71 @@ import type { Award, Awards } from './awards.ts'
 export interface Chunk {
   readonly index: number
   readonly input: ChunkRef
-  /** place of its app among those of the job, see `JobSpec.earlier`; default 0 */
+  /** index into the job's app history, see `JobSpec.earlier`; default 0 */
   readonly app?: number
   state: ChunkState
   /** number of the last attempt */
   epoch: number
-  /** all of them until the chunk is decided */
+  /** kept in memory until the chunk is decided */
   attempts: readonly Attempt[]
 
-  // the result that counts
+  // accepted result
   /** its hash, see `resultHash` */
   value?: string
-  /** the chance that it is wrong, millionths */
+  /** probability that it is wrong, parts per million */
   risk?: number
-  /** since when its files are stored here, milliseconds. From then on its workers are owed their price. */
+  /** when its files were stored; from then on its workers are owed payment */
   storedAt?: number
 
-  // how it is checked
-  /** workers that must have a result before results are compared */
+  // verification
+  /** results required before they are compared */
   quorum: number
-  /** its results differ, or did */
+  /** its results have differed at some point */
   disputed: boolean
   /** its single result is audited: by another proven worker, or by a reference run */
   audit?: 'any' | 'trusted'
-  /** workers on which the lot fell since a result was shown, in that order: see scheduling/check-draws.ts */
+  /** verifiers drawn since the first reveal, in order; see verification/collusion/ */
   drawn?: readonly string[]
-  /** fewer than half of the hosts could be had at one of these draws */
+  /** fewer than half the hosts were available at one of these draws */
   wasDrawnAmongFew?: true
-  /** the largest share of the hosts that was left out of its lots, where that matters: see scheduling/left-out.ts */
+  /** the highest share of hosts excluded from its draws, where relevant */
   leftOutShare?: number
-  /** answers of the app's result checker, by the value it was shown, or the two in order */
+  /** result checker verdicts, keyed by one value or an ordered pair */
   verdicts?: Readonly<Record<string, Verdict>>
 
-  // what went wrong
-  /** workers that do not get this chunk again */
+  // failures
+  /** workers barred from this chunk */
   excluded: readonly string[]
-  /** hosts that failed on it or declined it: see verification/unable-hosts.ts */
+  /** hosts that failed or declined it */
   unable?: readonly { readonly host: string; readonly wasCheck: boolean }[]
-  /** the same for all whose runs came to nothing, also where they may try again */
+  /** hosts with any unsuccessful run, including those that may retry */
   missed?: Chunk['unable']
-  /** a trusted machine failed where a proven host has a result: that one is caught unless others get it too */
+  /** a trusted worker failed where a proven host has a result; that host is penalized unless others confirm it */
   failedAtTrusted?: true
   /** workers on which the app itself failed */
   appFailures: readonly string[]
-  /** operators whose nodes failed, or workers that name none */
+  /** operators whose nodes failed; the worker if it declares no operator */
   nodeFailures: readonly string[]
-  /** after a failure it is not leased again before then */
+  /** end of the backoff after a failure */
   retryAtMs?: number
   error?: JobError
 }
 
-/** How long a chunk has lacked its next result. Not the age of a run: two strangers can hand it to each other. */
+/**
+ * How long a chunk has waited for its next result. Not a run's age, which colluding workers could reset by passing the
+ * chunk around.
+ */
 export interface Lack {
   readonly numericClass: string | undefined
-  /** the most that it has had in this class: a stranger can take one back, and give it again */
+  /** peak result count in this class, since a worker can withdraw and resubmit a result */
   readonly results: number
-  /** runs that had failed or run out by then */
+  /** failed or expired runs at that time */
   readonly lostBefore: number
   readonly ms: number
   readonly seenAt: number
 }
 
-/** Every chunk begins with these: a job may have a million. */
+/** Shared to save memory: a job may have a million chunks. */
 const NONE: readonly never[] = []
 
 export function newChunk(index: number, input: ChunkRef, quorum: number): Chunk {
@@ -97,24 +100,24 @@ export function newChunk(index: number, input: ChunkRef, quorum: number): Chunk 
 }
 
 /**
- * What stays in memory of a chunk that is in the store. Of one that is decided, or waits for a retry of its job, that
- * is little: each failure can have kilobytes of a stranger's text, and costs nothing.
+ * The in-memory form of a stored chunk. Decided and abandoned chunks drop their history, because untrusted workers can
+ * attach kilobytes of text to each failure at no cost.
  */
 export function keptChunk({ record }: Job, chunk: Chunk): Chunk {
   const { index, input, epoch, quorum, app, state } = chunk
   const isGivenUp = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
   if (state !== 'DECIDED' && !isGivenUp) return chunk
-  // a retry goes on with these
+  // a retry carries paid attempts over
   const attempts = isGivenUp && chunk.attempts.some(isPaid) ? chunk.attempts.filter(isPaid) : NONE
   return { ...newChunk(index, input, quorum), state, epoch, attempts, ...(app === undefined ? {} : { app }) }
 }
 
-/** Keeps the error of a chunk if it is the first of its job that has one. */
+/** Records the error of the job's lowest-numbered failed chunk. */
 export function noteFailure(job: Job, { index, error }: Chunk): void {
   if (error !== undefined && index < (job.firstFailed?.index ?? Infinity)) job.firstFailed = { index, error }
 }
 
-/** True for a chunk that has its result and is not paid yet: a late result may still contradict it. */
+/** Whether the result is stored but unpaid. A late result may still contradict it. */
 export function isStored(chunk: Chunk | undefined): chunk is Chunk & { readonly storedAt: number } {
   return chunk?.state === 'VERIFIED' && chunk.storedAt !== undefined
 }
@@ -135,7 +138,7 @@ export function idOf({ job, chunk, attempt }: Found): AttemptId {
   return { jobId: job.record.id, chunk: chunk.index, epoch: attempt.epoch }
 }
 
-/** Results of one worker that are audited together. What is audited was drawn when the batch was closed. */
+/** One worker's results that are audited together. The sample is drawn when the batch closes. */
 export interface Batch {
   readonly id: string
   readonly worker: string
@@ -144,23 +147,23 @@ export interface Batch {
   readonly members: Map<number, number>
   /** audits that agreed */
   passed: number
-  /** when all of them had, where it has waited for those of other batches since */
+  /** since when it has waited for other batches' audits after passing its own */
   heldSince?: number
-  /** its place among the batches of its host, see `waitsInLine`; not kept over a restart */
+  /** its position among its host's batches, see `waitsInLine`; not persisted */
   readonly line?: { readonly host: string; readonly place: number; overtakenBy: number; passedAt?: number }
-  /** one of its results has changed since the batch was looked at */
+  /** a result has changed since the last review */
   dirty: boolean
 }
 
-/** The part of a job that is stored under one key. Chunks have keys of their own. Times are milliseconds. */
+/** The persistent part of a job. Chunks are stored separately. Times are milliseconds. */
 export interface JobRecord {
   readonly id: string
   /** who submitted it, and whose account pays */
   readonly user: string
-  /** changed by a retry with a mended app, and when the input has been fetched */
+  /** changes on a retry with a new app, and when the input is fetched */
   spec: JobSpec
   readonly createdAt: number
-  /** submission or last retry: the job's time limit counts from then on */
+  /** submission or last retry; the job timeout starts here */
   startedAt: number
   endedAt?: number
   /** submitted to a release that kept all jobs, so an upgrade must not remove it */
@@ -168,7 +171,7 @@ export interface JobRecord {
   readonly seed: string
   state: JobState
   stateSince: number
-  /** time spent in each state before */
+  /** time spent in previous states */
   times: Partial<Record<JobState, number>>
   /** why it is stalled */
   reason?: Reason
@@ -183,74 +186,74 @@ export interface JobRecord {
   readonly maxPrice: bigint
   /** posted to workers for its results */
   spent: bigint
-  /** of that, for the work of the owner's own machines: it is counted, and costs nothing */
+  /** the part for own workers, which is recorded but not charged */
   ownWork: bigint
-  /** the part of it that the ledger does not have yet, by worker */
+  /** own work not yet posted to the ledger, by worker */
   ownUncounted: Record<string, bigint>
 
   // chunks
   chunkCount: number
-  /** the size that the partitioner was offered for them: it goes by the slots that were there */
+  /** the default chunk size given to the partitioner, derived from the slots at the time */
   usualBytes?: number
   failed: number
-  /** their result is stored here, paid or not */
+  /** chunks with a stored result, paid or not */
   verified: number
-  /** of the verified ones, those that are paid */
+  /** verified and paid */
   decided: number
 
-  /** how long its last runs took, as measured */
+  /** recent measured run times */
   readonly runMs: number[]
 
-  // how its results were checked
+  // verification
   executions: number
   referenceRuns: number
   disputes: number
   /** strikes given for its results */
   strikes: number
-  /** times that workers on probation began a chunk, see `mayBegin` */
+  /** chunk starts by unproven workers, see `mayBegin` */
   strangers: number
   readonly checks: { -readonly [key in keyof JobChecks]: JobChecks[key] }
-  /** sum over the verified chunks of the chance that each is wrong, millionths */
+  /** sum of the verified chunks' error probabilities, parts per million */
   risk: number
   /** two reference runs of this chunk differed. `isReplaced`: a retry changed the app, and kept results of that one */
   nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
-  /** workers that were caught, and their hosts, until their paid results have been looked at again */
+  /** penalized workers and hosts whose paid results await reverification */
   doubted?: readonly string[]
-  /** it went on in a ledger that was lost, where workers may have been shown the lots of attempts that come again */
+  /** it continued in a ledger that was lost, so workers may know the audit draws of repeated attempts */
   areLotsKnown?: true
-  /** the most hosts of strangers that took part at a time, see scheduling/missing-hosts.ts */
+  /** peak number of participating untrusted hosts */
   mostHosts?: number
-  /** it has left out more hosts than may cheat together, see scheduling/left-out.ts */
+  /** it has excluded more hosts than the collusion bound */
   leftManyOut?: true
 
-  // what came of it
-  /** output files, listed under keys of their own */
+  // outcome
+  /** number of output files; the list is stored separately */
   outputs: number
-  /** the job has ended, and its receipt is to be made */
+  /** the job has ended and its receipt is pending */
   receiptDue?: boolean
   receipt?: BlobRef
 }
 
-/** Leases of one job that one worker let expire since its last result. */
+/** A worker's expired leases in one job since its last result. */
 export interface Expiries {
   readonly inARow: number
   readonly lastAt: number
-  /** the worker gets nothing of the job before then */
+  /** end of the backoff */
   readonly until: number
 }
 
 export interface Job {
   readonly record: JobRecord
-  /** how often partitioning was begun since this start */
+  /** partitioning runs since startup */
   partitions: number
-  /** task specification, once the chunks are counted */
+  /** task spec, once partitioned */
   task?: { readonly ref: BlobRef }
-  /** what every task of it runs, once it was asked for */
+  /** cached description of what its tasks run */
   ran?: Ran
-  /** since when the job makes no progress */
+  /** when the job stopped making progress */
   idleSince?: number
 
-  // chunks, and where they stand by index
+  // chunks, and their indexes by status
   chunks: Chunk[]
   firstFailed?: Pick<Chunk, 'index' | 'error'>
   /** chunks from here on were never leased */
@@ -261,78 +264,78 @@ export interface Job {
   active: Set<number>
   /** have a stored result that is not paid yet, oldest first */
   readonly unpaid: Set<number>
-  /** of the unpaid ones, those for which a committed result may still be shown */
+  /** unpaid, with a commitment that may still be revealed */
   readonly late: Set<number>
-  /** price of the unpaid ones, without those of own machines, units */
+  /** total price of the unpaid chunks, excluding own workers, units */
   owed: bigint
 
-  // the market: awards and the auction round that gives them, by worker
+  // market: auction rounds and awards, by worker
   needs: RequirementsView
   round?: Round
   roundNumber: number
-  /** the time a chunk takes, as the last round announced it, milliseconds */
+  /** chunk duration announced in the last round */
   announcedMs: number
   nextRoundAt: number
   /** when the last round was opened */
   askedAt: number
   readonly awards: Awards
-  /** of workers that wait for their pay, for one run each: see scheduling/extra-runs.ts */
+  /** single-run awards of workers at their credit limit */
   readonly extraAwards: Map<string, Award>
   readonly expiries: Map<string, Expiries>
-  /** by worker, and by host: see scheduling/leases-in-vain.ts */
+  /** by worker and by host, respectively; see scheduling/lease-quota.ts */
   readonly earnedLeases: Map<string, number>
   readonly unearnedLeases: RateLimiter
-  /** by host: see task-logs.ts */
+  /** remaining log quota by host; see task-logs.ts */
   readonly logRoom: Map<string, number>
-  /** latest reasons to leave a worker out */
+  /** latest reasons for excluding each worker */
   readonly explanations: Map<string, readonly Reason[]>
-  /** what came of the last bid */
+  /** outcome of each worker's last bid */
   readonly outcomes: Map<string, BidOutcome>
   readonly durations: Median
-  /** the last of them at each host, milliseconds */
+  /** latest duration, by host */
   readonly hostMs: Map<string, number>
-  /** by host: the pace of its accepted results, in the order in which their pay was set */
+  /** pace of accepted results by host, in pricing order */
   readonly paidPaces: Map<string, number>
-  /** by host: how long those results took on average, and how many they are */
+  /** mean duration and count of those results, by host */
   readonly paidTimes: Map<string, { readonly meanMs: number; readonly count: number }>
   /** durations of earlier jobs of its app */
   earlier?: { readonly jobs: number; readonly durations: Median }
-  /** times of the last stored chunks, for the rate */
+  /** recent completion times, for the throughput */
   readonly recentDone: number[]
 
   // verification
   readonly policy: Policy
-  /** verified results count for apps of this class */
+  /** the class in which verified results earn reputation */
   appClass: string
-  /** by chunk: the worker drawn to run it beside another one. Until then no other may take it. */
+  /** the drawn verifier by chunk; the chunk is reserved for it meanwhile */
   readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
-  /** numeric classes that could not decide a chunk, oldest first: see scheduling/class-changes.ts */
+  /** numeric classes that failed to decide a chunk, oldest first */
   readonly avoidedClasses: Set<string>
-  /** when the last of them came, how often they were forgotten in vain, and the chunks that were done by then */
+  /** time of the last addition, number of fruitless resets, and verified chunks at that time */
   readonly avoidance: { since: number; inVain: number; verified: number }
-  /** by chunk that is under way, where results compare within a class */
+  /** by active chunk, if results compare within a numeric class */
   readonly lacks: Map<number, Lack>
-  /** by host: when it last gave a result, milliseconds */
+  /** time of the last result, by host */
   readonly deliveredAt: Map<string, number>
-  /** since when half of `record.mostHosts` are waited for */
+  /** since when half of `record.mostHosts` have been missing */
   missingSince?: number
-  /** when they were last waited for */
+  /** when the job last waited for them */
   missedAt?: number
-  /** the most hosts of strangers that took part or were waited for a short while ago, and when that was */
+  /** recent peak of participating or awaited untrusted hosts, and its time */
   lately?: { readonly hosts: number; readonly at: number }
-  /** by worker: results that wait to become a batch, as epoch by chunk */
+  /** results not yet batched, by worker, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
-  /** by worker, and by host: chunks that were paid on its word and may be decided again, oldest first */
+  /** paid chunks that depend on a worker or host and may need reverification, oldest first */
   readonly paidChunks: Map<string, number[]>
-  /** paid chunks of the workers in `record.doubted` that are still to be looked at */
+  /** paid chunks of `record.doubted` that await review */
   readonly doubtedChunks: Set<number>
   /** some of them are being read from the store */
   isReadingDoubted?: true
-  /** its app asks for more memory than the coordinator has, and a reference run has shown that it needs it */
+  /** a reference run confirmed that the app needs more memory than the coordinator has */
   isTooLargeHere?: true
-  /** chunks whose results wait for the app's result checker, and from when on it is called */
+  /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
-  /** why the last check could not be made */
+  /** why the result checker last failed to run */
   resultCheckTrouble?: Reason
 }

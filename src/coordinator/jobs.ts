@@ -25,9 +25,8 @@ import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 
 /**
- * Starts a job. It takes money when its chunks are leased. A job that is there already stays as it is, so that a
- * submitter may ask again after a break.
- * @throws NS_E_FUNDS when its user has none; NS_E_TOO_OFTEN
+ * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
+ * @throws NS_E_FUNDS if the user has no funds, NS_E_TOO_OFTEN if rate-limited
  */
 export function submitJob(turn: Turn, record: JobRecord): void {
   const { state } = turn
@@ -53,7 +52,7 @@ function countNewJob({ state, now }: Turn, user: string): void {
   })
 }
 
-/** Begins with the input: it is fetched first where it is elsewhere. */
+/** Fetches the input if it is remote; otherwise starts partitioning. */
 function startJob(turn: Turn, job: Job): void {
   const { dataSource, source } = job.record.spec
   if (dataSource !== undefined && source.length === 0) {
@@ -65,7 +64,6 @@ function startJob(turn: Turn, job: Job): void {
   restartPartition(turn, job)
 }
 
-/** The files of a job's data source are here. */
 export function takeInput(turn: Turn, job: Job, files: readonly FileRef[]): void {
   const { record } = job
   if (record.state !== 'SUBMITTED') return
@@ -82,7 +80,7 @@ export function addChunks(
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   for (const [i, input] of inputs.entries()) {
     const before = job.chunks[first + i - 1]?.input
-    // chunks that are alike share what names them
+    // consecutive identical chunks share one reference
     const same = input.origin === undefined && before?.sha256 === input.sha256 ? before : input
     const chunk = newChunk(first + i, same, firstQuorum(job))
     job.chunks[chunk.index] = chunk
@@ -106,7 +104,7 @@ export function startRunning(
   setState(turn, job, 'RUNNING')
 }
 
-/** Pays all workers and has the results assembled, once no chunk is left to verify. */
+/** Settles payment and starts assembly once no chunk is left to verify. */
 export function advanceJob(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
@@ -128,17 +126,17 @@ export function advanceJob(turn: Turn, job: Job): void {
   if (record.state === 'STALLED') setState(turn, job, 'RUNNING')
   setState(turn, job, 'SETTLING')
   settleJob(turn, job)
-  // the list from before a retry is written over
+  // assembly overwrites any list from before a retry
   record.outputs = 0
   setState(turn, job, 'ASSEMBLING')
   turn.effect({ kind: 'assemble', jobId: record.id })
 }
 
 /**
- * Runs the failed part of a failed job again: its failed chunks, or the step that failed.
- * @param mended runs what is left of the job instead of its app; chunks that are done are kept
- * @param assembly replaces the job's assembler and its parameters
- * @throws NS_E_JOB_STATE for any other job
+ * Reruns a failed job's failed chunks or step.
+ * @param mended replacement app for the remaining chunks; completed chunks are kept
+ * @param assembly replaces the assembler and its parameters
+ * @throws NS_E_JOB_STATE if the job has not failed
  */
 export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: Assembly): void {
   const { record } = job
@@ -165,7 +163,7 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: As
   }
   job.chunks = job.chunks.map(chunk => {
     if (chunk.state === 'DECIDED') return chunk
-    // the receipt has to account for all pay
+    // the receipt must account for all payments
     const fresh = { ...restarted(job, chunk), attempts: chunk.attempts.filter(isPaid) }
     turn.saveChunk(job, fresh)
     return fresh
@@ -178,7 +176,7 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: As
   advanceJob(turn, job)
 }
 
-/** Forgets a partial partition and starts again: only a whole one counts. */
+/** Discards any partial partitioning and starts over. */
 export function restartPartition(turn: Turn, job: Job): void {
   for (const chunk of job.chunks) turn.write(CHUNKS.delete([job.record.id, chunk.index]))
   job.chunks = []
@@ -197,9 +195,9 @@ export function findJob(state: CoordinatorState, id: string): Job {
   return job
 }
 
-/** Workers whose leases a job keeps count of, the latest ones: strangers come with new keys all the time. */
+/** Bounds per-worker lease counters, since untrusted peers can rotate keys freely. */
 const MOST_EXPIRIES = 1000
-/** Hosts of which a job remembers how long a chunk took: more than can be connected. */
+/** Bounds per-host statistics. Exceeds the connection limit. */
 const MOST_HOSTS = 1000
 
 export function newJob(record: JobRecord): Job {

@@ -4,23 +4,22 @@ import type { Job, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 
 /**
- * Forgets a job that has ended, with its output. What it was paid stays in the ledger, and receipts that were fetched
- * stay valid.
- * @throws NS_E_JOB_STATE for a job that goes on
+ * Removes a finished job and its output. Payments stay in the ledger, and downloaded receipts stay valid.
+ * @throws NS_E_JOB_STATE if the job has not ended
  */
 export function removeJob(turn: Turn, job: Job): void {
   const { id, state } = job.record
   if (!jobEnded(state))
-    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is ${state.toLowerCase()}: only a job that has ended goes`, {
-      remedy: `end it first: nightshift job abort ${id}`
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is ${state.toLowerCase()}: it must end before removal`, {
+      remedy: `abort it first: nightshift job abort ${id}`
     })
   turn.forgetJob(id)
-  // those of a failed job count against no limit any more, and a request that waits may still have the job
+  // free a failed job's chunks now: they count against no quota, and a queued request may still reference the job
   job.chunks = []
   turn.effect({ kind: 'tidy' })
 }
 
-/** Jobs whose time is over, and uploads that no job names, are looked for this often. */
+/** Interval between sweeps for expired jobs and unreferenced uploads. */
 const TIDY_MS = 600_000
 
 export function tidyWhenDue(turn: Turn): void {
@@ -40,7 +39,7 @@ function removeOldJobs(turn: Turn): void {
   }
 }
 
-/** When a job is removed by itself. A job that goes on, and any job where all are kept, has no such time. */
+/** When a job expires. Undefined if it is still open or retention is unlimited. */
 export function keptUntil({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
   return endedAt === undefined || keepJobsMs === 0 || neverExpires ? undefined : endedAt + keepJobsMs
 }

@@ -53,14 +53,14 @@ interface BootIdentity {
   readonly signer: Signer
   /** hex, 16 bytes */
   readonly bootId: string
-  /** uniform in [0, 1); default: numbers that follow from the id of this start */
+  /** uniform in [0, 1); default: a PRNG seeded with `bootId` */
   readonly chance?: () => number
 }
 
 /**
- * Reads a coordinator's state back and counts this start, synced before any message is sent with it. Open attempts get
- * a fresh lease: their workers may still be running them.
- * @throws NS_E_DATA_CORRUPT when ledger and receipts contradict each other; nothing was written then
+ * Restores the state and durably increments the incarnation before any message uses it. Open attempts get a fresh
+ * lease, since their workers may still be running.
+ * @throws NS_E_DATA_CORRUPT, before any write, if the ledger and receipts disagree
  */
 export async function loadCoordinator(
   store: Store,
@@ -81,7 +81,7 @@ export async function loadCoordinator(
   return state
 }
 
-/** Reads everything back but the ledger and the channels. */
+/** Loads everything except the ledger and channels. */
 async function loadRecords(store: Store, state: CoordinatorState, now: number): Promise<void> {
   const reputations: WorkerReputation[] = []
   for await (const reputation of REPUTATIONS.values(store)) reputations.push(reputation)
@@ -112,7 +112,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
   }
 }
 
-/** Hosts of which it is remembered what their channels take, the latest ones. */
+/** Bounds the per-host payment channel quotas. */
 const MOST_PAID_HOSTS = 10_000
 
 /** The state of a coordinator that has a ledger and nothing else. */
@@ -201,7 +201,7 @@ function adoptAttempts(state: CoordinatorState, job: Job, now: number): void {
   }
 }
 
-/** Gives the user the opening balance, once in the life of a data folder. False when that was done before. */
+/** Credits the opening balance once per data directory. Returns false if already done. */
 export async function openingTransfer(
   store: Store,
   state: CoordinatorState,
@@ -221,7 +221,7 @@ export async function openingTransfer(
   return true
 }
 
-/** Endless numbers in [0, 1), the same for the same seed. */
+/** A seeded PRNG, uniform in [0, 1). */
 export function chanceOf(seed: string): () => number {
   let block = Buffer.alloc(0)
   let at = 0
@@ -237,13 +237,10 @@ export function chanceOf(seed: string): () => number {
   }
 }
 
-/** The longest wait after a failure or for content. */
+/** Maximum backoff after a failed run or transfer. */
 const LONGEST_WAIT_MS = 300_000
 
-/**
- * Corrects a chunk that was stored while the clock was ahead: times later than now count as now. Otherwise nothing of
- * it would come due for as long as the clock was set back.
- */
+/** Clamps timestamps stored while the clock was ahead. Otherwise the chunk would stall until the clock caught up. */
 function correctTimes(chunk: Chunk, now: number): void {
   const past = (at: number): number => Math.min(at, now)
   const wait = (until: number): number => Math.min(until, now + LONGEST_WAIT_MS)
@@ -262,7 +259,7 @@ function correctTimes(chunk: Chunk, now: number): void {
   })
 }
 
-/** Picks a job up where the store says it is. */
+/** Resumes a job from its stored state. */
 export function continueJob(turn: Turn, job: Job): void {
   for (const worker of job.record.doubted ?? []) doubtPaidResults(turn, job, worker)
   switch (job.record.state) {
@@ -299,7 +296,7 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const { self, config } = turn.state
   for (const attempt of openAttempts(chunk)) {
     if (attempt.worker !== self) {
-      // its worker can be heard only from now on, however long the start took
+      // count from now, as no heartbeat could arrive during startup
       attempt.expiresAt = turn.now + Math.max(config.leaseTtlMs, RETURN_MS)
       if (attempt.state === 'COMMITTED') attempt.reveal = { lost: attempt.reveal.lost }
     } else if (attempt.state === 'RUNNING') {
@@ -312,6 +309,6 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
     return
   }
   askForReveals(turn, job, chunk)
-  // results that were being checked are checked again
+  // restart interrupted result checks
   if (hasResultChecker(job)) reviewChunk(turn, job, chunk)
 }

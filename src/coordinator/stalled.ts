@@ -35,7 +35,7 @@ import { lacksChecks, whyChecksWait } from '../verification/collusion/votes.ts'
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
 
-/** Turns a job that cannot go on into STALLED with the reason, and back as soon as something moves. */
+/** Moves a blocked job to STALLED with a reason, and back to RUNNING once it progresses. */
 export function reviewStalled(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
@@ -81,7 +81,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
   return job.resultCheckTrouble ?? whyFilesAreHeld(state, job)
 }
 
-/** The one reason that keeps the job from moving; undefined when it only waits for its next step. */
+/** The main reason why a job is blocked; undefined if it is merely between steps. */
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
   if (job.resultChecksDue.size > 0 && !canRunReference(state, job)) {
@@ -130,7 +130,7 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   return noBidFits(job) ?? (areApart ? classesDiffer(job, awarded) : undefined)
 }
 
-/** Workers fit, but even if all of them agreed their results would not count. */
+/** Workers are eligible, but too few to get a result accepted even if all agree. */
 function tooFewToAgree(
   state: CoordinatorState,
   job: Job,
@@ -156,7 +156,7 @@ function tooFewToAgree(
   )
 }
 
-/** Workers have awards, but there is no money for the next chunk, or none that they may take. */
+/** Workers have awards, but the job lacks funds or a chunk that they may take. */
 function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
   const awards = [...job.awards.values()]
@@ -173,17 +173,17 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   if (!mayOpenFresh && (waitsForCredit(state, job) || areTakersHeldBack(turn, job)))
     return reason(
       'CREDIT_LIMIT',
-      'most workers wait for their pay, and the others are too few to check results: start more, ' +
+      'most workers are awaiting payment, and too few remain to verify results: start more, ' +
         'trust one with "coordinator --trust <peer>", or submit with smaller chunks'
     )
   const stuck = mayOpenFresh ? undefined : firstStuck(state, job)
   if (stuck === undefined) {
-    // own machines cost nothing, but may have had the chunk already
+    // own workers are free, but may already have run the chunk
     const takers = mayOpenFresh ? [] : awards.filter(({ worker }) => mayTakeFirst(turn, job, worker))
     const isForMoney = takers.length > 0 && takers.every(award => tooDear.includes(award))
     return isForMoney ? noFundsReason(turn, job, cheapestOf(takers)) : undefined
   }
-  // where those that were left out are back, the chunk may go on in their numeric class
+  // ignore past exclusions: if those hosts are back, the chunk can continue in their numeric class
   if (restsOnFew(state, job, { ...stuck, leftOutShare: 0 })) return MANY_LEFT_OUT
   const begun = chunkNumericClass(stuck)
   if (comparesByClass(job) && begun !== undefined && !mayGoOnIn(turn, job, begun)) {
@@ -194,10 +194,16 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     )
   }
   if (lacksChecks(state, job, stuck)) return whyChecksWait(state, job)
-  return reason('TOO_FEW_WORKERS', `chunk ${stuck.index} needs another independent worker: those connected have had it`)
+  return reason(
+    'TOO_FEW_WORKERS',
+    `chunk ${stuck.index} needs another independent worker: all connected ones have run it`
+  )
 }
 
-/** True for the coordinator's class while it stands in there, or no other one decides: strangers can claim it. */
+/**
+ * True for the coordinator's class if reference runs can verify it or no other class can decide. Untrusted workers can
+ * claim any class.
+ */
 function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
   if (numericClass !== coordinatorClass(turn.state, job)) return false
   const classes = decisiveClasses(turn, job)
@@ -205,7 +211,7 @@ function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
   return classes.has(numericClass) && classes.size === 1
 }
 
-/** True when there are workers for the chunks that wait, and none may have one before others are paid. */
+/** Whether the waiting chunks have eligible workers, but all are blocked until others are paid. */
 function areTakersHeldBack(turn: Turn, job: Job): boolean {
   const workers = awardedWorkers(turn.state, job)
   const chunks = chunksAt(job, job.wanting)
@@ -218,7 +224,7 @@ function cheapestOf(awards: readonly Award[]): bigint {
   return awards.map(({ price }) => price).reduce((least, price) => (price < least ? price : least))
 }
 
-/** True for a connected worker that may take the chunk that waits longest, now or later. */
+/** Whether this worker is connected and may take the oldest waiting chunk, now or later. */
 function mayTakeFirst({ state }: Turn, job: Job, peer: string): boolean {
   const [first] = job.wanting
   const chunk = job.chunks[first ?? -1]
@@ -226,16 +232,16 @@ function mayTakeFirst({ state }: Turn, job: Job, peer: string): boolean {
   return chunk !== undefined && worker?.connected === true && mayRun(job, chunk, worker, Infinity)
 }
 
-/** There are enough workers, but none that could check another. */
+/** There are enough workers, but not within one numeric class. */
 function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
   const classes = [...byNumericClass(job, fitting)]
   const listed = classes.slice(0, 5).map(([numericClass, members]) => `${members.length} of "${numericClass}"`)
   const most = Math.max(...classes.map(([, members]) => independentAmong(members)))
   return reason(
     'NUMERIC_CLASS_DIFFERS',
-    'results of the app compare only within one numeric class, and no class here has workers enough to check ' +
+    'results of the app compare only within one numeric class, and no class has enough workers to verify ' +
       `each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", ` +
-      `or submit with --replicas ${most}, which believes any that agree`
+      `or submit with --replicas ${most}, which accepts any that agree`
   )
 }
 
@@ -243,8 +249,8 @@ function notCredible(job: Job, fitting: readonly WorkerView[], credible: number)
   const percent = (share: number): string => `${Math.floor(share * 1000) / 10} %`
   return reason(
     'TOO_FEW_WORKERS',
-    `${fitting.length} unproven workers that agree are right with ${percent(credible)}, ` +
-      `${percent(1 - job.policy.epsilon)} is asked for: start more, ` +
+    `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
+      `${percent(1 - job.policy.epsilon)} is required: start more, ` +
       `trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas` +
       ofOneHost(fitting)
   )
@@ -255,18 +261,18 @@ function ofOneHost(workers: readonly WorkerView[]): string {
   return '; workers of one host count as one, and so do all that come through relays'
 }
 
-/** Reasons that may keep out all workers alike, and the remedy. */
+/** Reasons that can exclude every worker, with their remedies. */
 const SAME_FOR_ALL: readonly (readonly [ReasonCode, string])[] = [
   ['BANNED', 'connect other workers; "nightshift node list" shows who is banned'],
   ['CIRCUIT_OPEN', 'wait, connect other workers, or repair these: "nightshift job logs" shows how they failed'],
-  ['LEASES_EXPIRED', 'wait, connect other workers, or see to these: they take leases and come to no result']
+  ['LEASES_EXPIRED', 'wait, connect other workers, or check these: they take leases but return no results']
 ]
 
 const CONTAINER_OPT_IN =
   'a worker that is not yours runs containers only with --containers-of-others, as a hostile one can freeze its ' +
   'machine; "nightshift status" there says what is missing'
 
-/** What to say of platforms for which there is more to say than their name. */
+/** Platform-specific explanations. */
 const NOT_OFFERED: Readonly<Record<string, string>> = {
   host: 'none of your machines runs its own programs for jobs: "nightshift doctor" on one of them says what it lacks',
   docker:
@@ -292,7 +298,10 @@ function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView
   return reason('NO_MATCHING_WORKER', `no connected machine takes it: ${texts.join('; ')}`)
 }
 
-/** For these `reviewStalled` changes chunks, or the user is told to pay more, so they are not for a worker to say. */
+/**
+ * Codes that a worker must not be able to inject: they make `reviewStalled` change chunks, or tell the user to pay
+ * more.
+ */
 const ACTED_ON: readonly ReasonCode[] = [
   'TOO_FEW_WORKERS',
   'NUMERIC_CLASS_DIFFERS',
@@ -314,8 +323,8 @@ function noBidFits(job: Job): Reason | undefined {
 }
 
 /**
- * A waiting chunk that no connected worker may take, now or later: the first, or one that was begun. Newcomers begin no
- * others while theirs are stuck.
+ * The oldest waiting chunk, or a started one, that no connected worker can ever take. Unproven workers start no more
+ * chunks while theirs are stuck.
  */
 function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
   const [first = -1] = job.wanting
@@ -325,12 +334,12 @@ function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
 
 function moveStuckChunks(turn: Turn, job: Job): boolean {
   if (runStuckChunkHere(turn, job)) return true
-  // hosts that are too few to decide a chunk fail none either: the others may be away for the day
+  // hosts too few to decide a chunk must not fail it either: the others may be offline for the day
   const mayFail = !canRunReference(turn.state, job) && decisiveClasses(turn, job).size > 0
   return (mayFail && failDesertedChunks(turn, job)) || letNeighboursTry(turn, job)
 }
 
-/** A chunk that failed on every worker there is gets a reference run as the second opinion. */
+/** Starts a reference run for a chunk that failed on every available worker. */
 function runStuckChunkHere(turn: Turn, job: Job): boolean {
   if (!canRunReference(turn.state, job)) return false
   const chunk = firstStuck(turn.state, job)
@@ -340,8 +349,8 @@ function runStuckChunkHere(turn: Turn, job: Job): boolean {
 }
 
 /**
- * A chunk that failed at one machine is kept from others of its host, which may be the same owner's. Where no other
- * host is left, nor will be back soon, they may have it after all: from then on each counts as a host that fails on it.
+ * A chunk that failed on a worker is normally barred from its whole host, which may have one owner. If no other host
+ * is left or expected back, lifts that bar; each failed worker then counts as its own host.
  */
 function letNeighboursTry(turn: Turn, job: Job): boolean {
   if (firstStuck(turn.state, job) === undefined) return false

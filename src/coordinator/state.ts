@@ -21,9 +21,9 @@ import type { ContainerGpuLimits } from '../model/gpu.ts'
 export interface WorkerView {
   readonly peer: string
   connected: boolean
-  /** its host network, where that tells strangers apart */
+  /** its host network, if it is untrusted */
   network?: string
-  /** the same, also while the owner names it: it can be a stranger again without a new connection */
+  /** its host network even while allowlisted, since it can lose trust without reconnecting */
   cameFrom?: string | undefined
   offer?: OfferView
   draining: boolean
@@ -35,30 +35,30 @@ export interface WorkerView {
   loadSamples?: LoadSample[]
   /** smoothed overhead of a lease beyond the work itself */
   overheadMs: number
-  /** smoothed way of a lease there and of its commit back; 0: not known */
+  /** smoothed round trip of lease and commit; 0 if unknown */
   roundTripMs: number
-  /** times of its last commits, as many as it has slots */
+  /** times of its latest commits, one per slot */
   readonly commits: number[]
-  /** classes of apps it has run since it came: their images are there */
+  /** app classes run since it connected, whose images it has */
   readonly warm: Set<string>
-  /** it asked to be paid, and has not acknowledged a receipt since */
+  /** it requested settlement and has not acknowledged a receipt since */
   settleAsked?: boolean
-  /** when it last had runs that were not decided; unset once that is a while ago */
+  /** when it last had undecided runs; cleared after a while */
   undecidedAt?: number
-  /** when its greeting was last looked at; unset since it connected */
+  /** when its handshake was last processed; cleared on connect */
   greetedAt?: number
   /** when it was last sent receipts */
   receiptsSentAt?: number
 }
 
-/** What is remembered of a machine while it is away. */
+/** What is remembered of an offline machine. */
 export interface KnownMachine {
   readonly name: string
-  /** when it was last heard of, milliseconds since the epoch */
+  /** last seen, milliseconds since the epoch */
   readonly seenAt: number
 }
 
-/** A fault that a strike was given for. */
+/** A fault that earned a strike. */
 export interface Incident {
   readonly at: number
   readonly worker: string
@@ -71,28 +71,28 @@ export interface Incident {
 }
 
 export interface CoordinatorConfig {
-  /** peers whose single result counts */
+  /** allowlisted peers, whose results need no verification */
   readonly trusted: ReadonlySet<string>
-  /** own machines for as long as this start lasts, beside those in the database */
+  /** own workers for this process only, in addition to the stored ones */
   readonly own?: readonly string[]
   /** only own machines get chunks; default false */
   readonly ownOnly?: boolean
-  /** no stranger reaches it, as it is in a private network; default false */
+  /** in a private network, unreachable by untrusted peers; default false */
   readonly isPrivate?: boolean
   /** the owner of this coordinator, whose account has the opening balance */
   readonly user: string
-  /** set aside for a job that names no budget, units */
+  /** for jobs that specify no budget, units */
   readonly defaultBudget: bigint
   readonly leaseTtlMs: number
   /** jobs are removed this long after their end; 0, the default, keeps them */
   readonly keepJobsMs?: number
   /** platforms this coordinator can run itself, for reference runs and blocks */
   readonly platforms: readonly string[]
-  /** what it has for them; unset: none */
+  /** GPUs for those runs; unset: none */
   readonly gpus?: readonly Gpu[]
-  /** the most that a run gets here, whatever its app asks for; unset: no limit */
+  /** memory cap of a local run; unset: no limit */
   readonly memoryMiB?: number
-  /** what its containers can be given; unset: neither */
+  /** container capabilities; unset: none */
   readonly containers?: {
     readonly egress: boolean
     readonly runtimes: readonly string[]
@@ -100,7 +100,7 @@ export interface CoordinatorConfig {
   }
   /** numeric class of its own results; unset: unknown */
   readonly numericClass?: string
-  /** the operator's word that the receipts of workers are right where the ledger knows less; default false */
+  /** trust workers' receipts that are ahead of the ledger; default false */
   readonly adoptReceipts?: boolean
   /** entries after which a checkpoint is taken; default 10,000 */
   readonly checkpointEvery?: number
@@ -110,33 +110,33 @@ export interface CoordinatorState {
   readonly config: CoordinatorConfig
   readonly self: string
   readonly signer: Signer
-  /** uniform in [0, 1): samples are drawn with it */
+  /** random source, uniform in [0, 1) */
   readonly chance: () => number
 
-  // this start
-  /** number of this start; grows by more than one only when the coordinator takes over from a later start */
+  // current incarnation
+  /** start counter; jumps by more than one only in a takeover */
   incarnation: number
   /** hex, random for each start */
   readonly bootId: string
-  /** this start as workers are told of it, once one was */
+  /** the incarnation as announced to workers; built on first use */
   claim?: Incarnation
-  /** the highest other start of this identity that a worker has shown */
+  /** the highest other incarnation of this identity that a worker has presented */
   shown?: Incarnation
-  /** since when workers are heard: this start, or the last time that the coordinator stood still; 0 before */
+  /** start of uninterrupted operation: startup or the end of the last pause; 0 before */
   heardSince: number
   /** the last tick; undefined before the first */
   tickedAt?: number
 
   readonly jobs: Map<string, Job>
-  /** those of them that have not ended: thousands may be kept that have */
+  /** the unfinished ones; thousands of finished jobs may be retained */
   readonly openJobs: Set<Job>
-  /** by member: how many jobs they may still begin */
+  /** job submission rate limit, by member */
   readonly newJobs: RateLimiter
-  /** see scheduling/leftovers.ts */
+  /** see scheduling/wasted-attempts.ts */
   readonly leftovers: Map<string, number>
-  /** when content that nothing needs was last looked for */
+  /** time of the last garbage collection */
   tidiedAt: number
-  /** whose chunks are leased next */
+  /** picks the job that gets the next lease */
   readonly jobQueue: JobQueue
   /** rotates which job gets the first reference run */
   turnOfJob: number
@@ -146,7 +146,7 @@ export interface CoordinatorState {
   readonly resultChecks: Set<string>
   /** number of the last batch of results */
   batchId: number
-  /** by result of an attempt: its list of files as it is in `LONG_LISTS` */
+  /** the file list last written to `LONG_LISTS`, by result */
   readonly longLists: WeakMap<object, readonly FileRef[]>
   /** by result of an attempt */
   readonly awaitedFiles: WeakMap<object, AwaitedFiles>
@@ -154,66 +154,66 @@ export interface CoordinatorState {
   readonly workers: Map<string, WorkerView>
   /** programs of this machine; unset until they are known */
   tools?: MachineTools
-  /** the disk of this coordinator has no room for results */
+  /** the coordinator's disk is too full for results */
   isFull?: boolean
-  /** when that was so last, milliseconds */
+  /** when it was last full */
   fullUntil?: number
-  /** machines of this coordinator's owner: they are trusted, and their work costs nothing */
+  /** own workers: trusted and free of charge */
   readonly ownMachines: Set<string>
-  /** machines that the operator gives no more work */
+  /** workers on which the operator has stopped scheduling */
   readonly dismissed: Set<string>
-  /** every machine that made an offer, in the order of their last word */
+  /** machines that have made an offer, least recently seen first */
   readonly machines: Map<string, KnownMachine>
   readonly reputations: Map<string, WorkerReputation>
   readonly incidents: Incident[]
-  /** median of the speeds that connected workers advertise, 0 without any; undefined until it is asked for again */
+  /** cached median of the advertised speeds, 0 if none; undefined when invalidated */
   usualSpeed?: number
-  /** messages that may wait for the next frame to a worker; lost with a restart, as a frame would be */
+  /** messages to piggyback on a worker's next frame; lost on restart, like any frame */
   readonly delayed: DelayedMessages
 
-  // pay, by worker
+  // payment, by worker
   readonly ledger: Ledger
   readonly channels: Map<string, PayerChannel>
-  /** by host: when it has all its room for channels again, see payment/channel-room.ts; milliseconds */
+  /** when each host's payment channel quota is fully replenished */
   readonly channelsUntil: Map<string, number>
-  /** the user who may spend here what a worker earns here */
+  /** the user who may spend each worker's earnings */
   readonly contributors: Map<string, string>
   readonly spending: Map<string, Spending>
   /** owed for verified results, units */
   readonly unpaid: Map<string, bigint>
-  /** receipts of this coordinator that its ledger does not know, until they are adopted */
+  /** receipts signed by this coordinator but missing from its ledger, until adopted */
   readonly ahead: Map<string, SignedReceipt>
   /**
-   * such receipts are adopted without asking up to this entry of their ledger: none (-1) until the operator has adopted
-   * any, then all, and after a restart those that cannot mean that this start is from an old copy too
+   * Such receipts are adopted automatically up to this ledger entry: none (-1) until the operator first adopts, then
+   * all. After a restart, only those that cannot indicate another restore from an old backup.
    */
   adoptsUpTo: number
-  /** workers whose receipts this start has adopted: its own receipts to them may be unknown to it since then */
+  /** workers whose receipts this incarnation adopted; it may no longer know its own receipts to them */
   readonly adoptedFrom: Set<string>
 }
 
 /**
- * A coordinator that was away gives its workers this long to find it again: they try every 30 s at least. If a lease
- * ended before, a finished chunk would run twice.
+ * Time for workers to reconnect after a coordinator outage; they retry at least every 30 s. Expiring leases sooner
+ * would rerun finished chunks.
  */
 export const RETURN_MS = 35_000
 
-/** How far the coordinator is with the files of a result. */
+/** Fetch status of a result's files. */
 export interface AwaitedFiles {
-  /** from when on they were needed, and when that was seen last; milliseconds */
+  /** when they were first and last seen to be needed */
   readonly since: number
   seenAt: number
   state: 'wanted' | 'asked' | 'here'
-  /** they are not fetched before their host has room */
+  /** blocked on their host's disk quota */
   isHeld?: boolean
 }
 
-// A user may have a limit: the most that all their jobs together may take out of the purse in a calendar month. It
-// holds at every lease, so that many jobs at once cannot pass it. What jobs give back at their end does not count.
+// A monthly limit caps what all of a user's jobs may draw in a calendar month, net of refunds. It is enforced per
+// lease, so concurrent jobs cannot exceed it.
 
-/** What a user's jobs have cost, and the most that they may. */
+/** A user's monthly spending and limit. */
 export interface Spending {
-  /** most in a calendar month, units; unset: no limit */
+  /** per calendar month, units; unset: no limit */
   readonly limit?: bigint
   /** units by month, newest first */
   readonly months: Readonly<Record<string, bigint>>

@@ -15,7 +15,7 @@ import type { Incident, KnownMachine, Spending } from './state.ts'
 /** Counts the starts of this coordinator. */
 export const INCARNATION = stored('incarnation').value<number>()
 
-/** The changing part of a job. Its specification hardly ever changes, so it has a key of its own in `JOB_SPECS`. */
+/** The mutable part of a job. The spec rarely changes and is stored in `JOB_SPECS`. */
 type StoredJob = Omit<JobRecord, 'spec'>
 type JobJson = Omit<StoredJob, 'ownUncounted'> & {
   readonly ownUncounted: readonly (readonly [worker: string, units: string])[]
@@ -33,44 +33,41 @@ export const JOBS = stored('job').collection<StoredJob, JobJson>({
   })
 })
 export const JOB_SPECS = stored('spec').collection<JobSpec>()
-/** what every task of a job is given, by job */
+/** by job */
 export const TASK_SPECS = stored('task').collection<BlobRef>()
-/** the output files of a job: the first ones by job, further ones by job and their place in the list */
+/** output lists: the first page by job, later pages by job and offset */
 export const OUTPUTS = stored('outputs').collection<readonly FileRef[]>()
 
-/** what a built-in partitioner tells the assembler of a job: the places at which it cut each file */
+/** a built-in partitioner's cut points, for the assembler; by job */
 export const CUTS = stored('cuts').collection<unknown>()
 
-/**
- * by id: jobs that were removed, and when. Workers know what they are paid for by the id of its job, so that none is
- * used again
- */
+/** removal times by job id. Ids are never reused, because workers identify payments by them */
 export const REMOVED = stored('removed').collection<number>()
-/** jobs that have ended, by id, whose pieces are still to be deleted */
+/** finished jobs whose intermediate data awaits deletion */
 export const UNCLEANED = stored('uncleaned').collection<true>()
-/** by hash: content that nothing may need, as an upload that no job names, and when that was last seen */
+/** possibly unreferenced blobs, such as unused uploads, and when they were last touched; by hash */
 export const LOOSE = stored('loose').collection<number>()
-/** by hash, user, and `sent` or `used`: when they last sent it, and until when what they sent has served its job */
+/** by hash, user, and `sent` or `used`: time of the last upload, or up to which uploads are consumed */
 export const UPLOADS = stored('upload').collection<number>()
-/** by hash, user, job, and how long that has it: content that the job of a member made */
+/** members' access to blobs that their jobs produced; by hash, user, job and retention */
 export const SHOWN = stored('shown').collection<true>()
-/** the same in lists, to delete it: by job, how long that has it, and the hash of the list */
+/** reverse index for deleting those grants; by job, retention and list hash */
 export const SHOWN_LISTS = stored('shown-list').collection<{
   readonly user: string
   readonly hashes: readonly string[]
 }>()
 
-/** A file of this machine that a command put into the folder for them, until it is copied or its job has ended. */
+/** A local file that a client staged instead of uploading, until it is copied or its job ends. */
 export interface LentFile {
-  /** in that folder */
+  /** in the staging directory */
   readonly name: string
   readonly size: number
-  /** as its owner knows it */
+  /** original path */
   readonly path: string
-  /** its time of change then, nanoseconds */
+  /** its change time when staged, nanoseconds */
   readonly changed: string
 }
-/** Content that was not copied yet: a lent file, or parts of other content, which is named by its hash. */
+/** A blob not yet copied: a staged file, or byte ranges of another blob. */
 export type Borrowed =
   | LentFile
   | { readonly of: string; readonly size: number; readonly parts: readonly Required<ByteRange>[] }
@@ -78,13 +75,13 @@ export type Borrowed =
 export const BORROWED = stored('borrowed').collection<Borrowed>()
 
 /**
- * Lists of result files whose `listSize` is above `SHORT_LIST`, by job, index and epoch. A chunk is written again
- * whenever anything happens to it, and a list of 100,000 files takes half a second of the coordinator's time.
+ * Result file lists with a `listSize` above `SHORT_LIST`, by job, index and epoch. Stored separately because a chunk
+ * is rewritten on every change, and 100,000 files take half a second.
  */
 export const LONG_LISTS = stored('list').collection<readonly FileRef[]>()
 export const SHORT_LIST = 256
 
-/** The files of a result, if they belong into `LONG_LISTS`. */
+/** A result's files, if they belong in `LONG_LISTS`. */
 export function longListOf({ result }: Attempt): readonly FileRef[] | undefined {
   return result?.files !== undefined && listSize(result.files) > SHORT_LIST ? result.files : undefined
 }
@@ -100,7 +97,7 @@ function attemptToJson(attempt: Attempt): unknown {
 
 /** by job and index */
 export const CHUNKS = stored('chunk').collection<Chunk>({
-  // what is empty is left out: most chunks have little to tell
+  // omit empty fields, which most are
   toJson: ({ index, attempts, excluded, appFailures, nodeFailures, disputed, ...rest }) => ({
     index,
     ...rest,
@@ -110,7 +107,7 @@ export const CHUNKS = stored('chunk').collection<Chunk>({
     ...(nodeFailures.length === 0 ? {} : { nodeFailures }),
     ...(disputed ? { disputed } : {})
   }),
-  // in place: a million may be read at a time, and copies take four times as long
+  // mutate in place: copying is four times slower, and there may be a million chunks
   fromJson: (json: Partial<Omit<Chunk, 'attempts'>> & { readonly attempts?: readonly never[] }) =>
     Object.assign(json as Omit<Chunk, 'attempts'>, {
       attempts: (json.attempts ?? NONE).map(PRICE.fromJson),
@@ -127,7 +124,7 @@ export const RESULTS = stored('result').collection<readonly FileRef[]>()
 export interface StoredBatch {
   readonly worker: string
   readonly draw: Draw
-  /** its worker knows which results were audited */
+  /** the audit draw was revealed to its worker */
   readonly told?: true
 }
 /** by job and id */
@@ -135,11 +132,11 @@ export const BATCHES = stored('batch').collection<StoredBatch>()
 
 /** by worker */
 export const REPUTATIONS = stored('reputation').collection<WorkerReputation>()
-/** by peer: machines of this coordinator's owner, and since when */
+/** own workers, by peer */
 export const OWN_MACHINES = stored('own').collection<{ readonly since: number }>()
-/** by peer: machines that get no more work here, and since when */
+/** dismissed workers, by peer */
 export const DISMISSED = stored('dismissed').collection<{ readonly since: number }>()
-/** by worker: the user who may spend here what it earns here */
+/** the user who may spend a worker's earnings, by worker */
 export const CONTRIBUTORS = stored('contributor').collection<string>()
 /** by user */
 export const SPENDING = stored('spending').collection<Spending>({
@@ -152,14 +149,14 @@ export const SPENDING = stored('spending').collection<Spending>({
     months: Object.fromEntries(Object.entries(months).map(([month, units]) => [month, BigInt(units)]))
   })
 })
-/** by peer: what machines are called, and when they were last heard of */
+/** names and last-seen times, by peer */
 export const MACHINES = stored('machine').collection<KnownMachine>()
 /** by time, job, chunk and epoch */
 export const INCIDENTS = stored('incident').collection<Incident>()
 
 /** by hash */
 export const BLOCKS = stored('block').collection<Block>()
-/** By hash, the blocks that only others than the owner have pushed. */
+/** Blocks that only members have pushed, by hash. */
 export const GUEST_BLOCKS = stored('guest-block').collection<true>()
 interface Registration {
   readonly hash: string
@@ -174,7 +171,7 @@ interface StoredChannel {
   readonly hash: string
   readonly owed: readonly (readonly [holdId: string, amount: string])[]
 }
-/** by worker: which part of its account is in receipts */
+/** the receipted part of each worker's account */
 export const CHANNELS = stored('channel').collection<StoredChannel>(withBigints('cumulative'))
 
 export interface StoredReceipt {
@@ -186,7 +183,7 @@ export interface StoredReceipt {
 export const UNACKED_RECEIPTS = stored('receipt').collection<StoredReceipt>()
 /** the last receipt that a worker acknowledged */
 export const ACKED_RECEIPTS = stored('acked').collection<StoredReceipt>()
-/** receipts of this coordinator that its ledger does not know, by worker */
+/** receipts signed by this coordinator but missing from its ledger, by worker */
 export const UNKNOWN_RECEIPTS = stored('ahead').collection<StoredReceipt>()
-/** Set once the operator has had such receipts adopted. */
+/** Set once the operator has adopted such receipts. */
 export const HAS_ADOPTED = stored('has-adopted').value<boolean>()

@@ -5,18 +5,18 @@ import { type Found, idOf } from './job-state.ts'
 import { isNamed } from '../verification/trust.ts'
 import type { Turn } from './turn.ts'
 
-// A log stays as long as its job is kept, and any stranger with a lease can write to it. So room there is earned by
-// results, and the keys of a host share the little that is not.
+// Any worker with a lease can write to a job's log, which is kept as long as the job. So each untrusted host has a
+// small initial quota, and earns more with accepted results.
 
-/** Bytes of a job's log that a host has without having earned them. */
+/** Initial quota per host and job. */
 const UNEARNED_BYTES = 8 * 1024 * 1024
-/** What an accepted result earns: twice what a task may print. */
+/** Earned per accepted result: twice a task's maximum output. */
 const BYTES_FOR_RESULT = 4 * LIMITS.attemptLogBytes
-/** What is kept beside each text. */
+/** Metadata overhead per line. */
 const LINE_BYTES = 150
-const CUT = '\n[log cut here: more of this host is kept when it has further results]\n'
+const CUT = '\n[log cut here: the log quota of this host grows with each accepted result]\n'
 
-/** Keeps what a task printed, as far as its host has room. */
+/** Logs a task's output if its host has quota left. */
 export function keepTaskLog(turn: Turn, found: Found, { stream, text }: Log): void {
   const attempt = idOf(found)
   const { worker } = found.attempt
@@ -30,7 +30,7 @@ export function earnLogRoom(found: Found): void {
   addRoom(found, BYTES_FOR_RESULT)
 }
 
-/** Returns the room that the host of an attempt has then, bytes. */
+/** Adjusts the quota of the attempt's host, and returns the remaining bytes. */
 function addRoom({ job, attempt }: Found, bytes: number): number {
   const left = (job.logRoom.get(hostOf(attempt)) ?? UNEARNED_BYTES) + bytes
   job.logRoom.set(hostOf(attempt), left)

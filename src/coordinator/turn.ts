@@ -10,12 +10,12 @@ import type { CoordinatorState, Incident } from './state.ts'
 import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, longListOf, REMOVED, REPUTATIONS } from './tables.ts'
 
 const PEER = peerAccount('')
-/** Incidents that are kept, the latest ones: with new keys strangers can cause any number. */
+/** Only the latest incidents are kept, since peers with fresh keys can cause any number. */
 const MOST_INCIDENTS = 10_000
 
-/** Workers whose reputation is kept; beyond that strangers are forgotten, so many at a time. */
+/** Above this, untrusted workers' reputations are evicted in batches. */
 const MOST_REPUTATIONS = 20_000
-/** The same with those that a strike counts against: new keys are struck as fast as they come. */
+/** Above this, even those with strikes are evicted: fresh keys can collect strikes without limit. */
 const MOST_WITH_STRUCK = 40_000
 const FORGOTTEN = 1000
 
@@ -25,7 +25,7 @@ interface RevealItem {
   readonly epoch: number
   readonly commitment: string
 }
-/** `drawFollows`: these are a whole batch, and its worker is shown later which of them were audited. */
+/** `drawFollows`: the items are a whole batch, whose audit draw is revealed to the worker later. */
 interface RevealGroup {
   readonly worker: string
   readonly drawFollows: boolean
@@ -38,16 +38,16 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   readonly reveals = new Map<string, RevealGroup>()
   /** holds this turn posted, by worker */
   readonly posted = new Map<string, PostedHold[]>()
-  /** by worker that this turn pays: the host where it did the work, as it may have left */
+  /** the host where each paid worker did the work, since it may have disconnected */
   readonly hostsPaid = new Map<string, string>()
   /** workers that may get a receipt at the end of the turn */
   readonly receiptsDue = new Set<string>()
-  /** by user and class of app: see verification/audits.ts */
+  /** by user and app class; see verification/pipeline/audits.ts */
   readonly contradicted = new Map<string, ReadonlyMap<string, number>>()
   readonly #dirtyChunks = new Map<Chunk, Job>()
   readonly #dirtyJobs = new Set<Job>()
 
-  /** Asks for a result at the end of the turn, together with the others of the same worker and batch. */
+  /** Queues a reveal request. Requests are grouped by worker and batch, and sent at the end of the turn. */
   askReveal(worker: string, batch: string, item: RevealItem, { drawFollows = false } = {}): void {
     const key = `${worker} ${batch}`
     const asked = this.reveals.get(key) ?? { worker, drawFollows, items: [] }
@@ -98,7 +98,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     this.#dirtyJobs.add(job)
   }
 
-  /** The job is gone with this turn, whatever else the turn did with it. */
+  /** Deletes a job, overriding any other change to it in this turn. */
   forgetJob(id: string): void {
     this.state.jobs.delete(id)
     for (const job of this.#dirtyJobs) if (job.record.id === id) this.#dirtyJobs.delete(job)
@@ -108,14 +108,14 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
 
   saveReputation(reputation: WorkerReputation): void {
     const { reputations } = this.state
-    // the order is that of the last change of each
+    // reinsert to maintain LRU order
     const isNew = !reputations.delete(reputation.peer)
     reputations.set(reputation.peer, reputation)
     this.write(REPUTATIONS.put(reputation.peer, reputation))
     if (isNew && reputations.size > MOST_REPUTATIONS && reputations.size % FORGOTTEN === 0) this.#forgetStrangers()
   }
 
-  /** Forgets the strangers that were changed longest ago, and those that a strike counts against last. */
+  /** Evicts the least recently updated untrusted workers, those with strikes last. */
   #forgetStrangers(): void {
     const { reputations, workers, ownMachines, config } = this.state
     const isFull = reputations.size > MOST_WITH_STRUCK
@@ -123,7 +123,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     for (const [peer, reputation] of reputations) {
       if (left === 0) return
       const isKnown = workers.has(peer) || ownMachines.has(peer) || config.trusted.has(peer)
-      // a host is caught only once it was proven, so these are few
+      // only proven hosts are penalized, so host entries are few
       if (isKnown || ((!isFull || isHostName(peer)) && strikesInWindow(reputation, this.now) > 0)) continue
       reputations.delete(peer)
       this.write(REPUTATIONS.delete(peer))

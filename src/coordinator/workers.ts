@@ -22,7 +22,7 @@ export function newWorker(peer: string, connected: boolean): WorkerView {
   }
 }
 
-/** Leases that a worker runs at a time for this coordinator. */
+/** A worker's concurrency for this coordinator. */
 export function slotsOf({ offer }: WorkerView): number {
   return Math.max(1, offer?.slotsTotal ?? 1)
 }
@@ -40,13 +40,13 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   setHost(state, worker)
 }
 
-/** Machines that the operator named may well be behind one address. */
+/** Allowlisted workers may share an address, so each counts as its own host. */
 function setHost(state: CoordinatorState, worker: WorkerView): void {
   if (worker.cameFrom === undefined || isNamed(state, worker.peer)) delete worker.network
   else worker.network = worker.cameFrom
 }
 
-/** Its leases live on until they expire: a worker that comes back in time has lost nothing. */
+/** Leases survive until they expire, so a worker that reconnects in time loses nothing. */
 export function onWorkerDown(turn: Turn, peer: string): void {
   const { state } = turn
   const worker = state.workers.get(peer)
@@ -65,7 +65,7 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   }
 }
 
-/** Adds a machine to those of the owner, or takes it out. */
+/** Marks or unmarks an own worker. */
 export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: string): void {
   const { state, now } = turn
   if (name !== undefined) noteMachine(turn, peer, name)
@@ -77,7 +77,7 @@ export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: s
   endAwards(state, peer)
 }
 
-/** What was agreed with a machine does not hold any more, so all jobs ask for bids again. */
+/** Cancels a worker's awards and has every job ask for bids again. */
 export function endAwards({ jobs }: CoordinatorState, peer: string): void {
   for (const job of jobs.values()) {
     job.awards.delete(peer)
@@ -87,17 +87,17 @@ export function endAwards({ jobs }: CoordinatorState, peer: string): void {
   }
 }
 
-/** Workers come and go as often as they like, and each round asks all that have no award. */
+/** Rate-limits auction rounds: workers can reconnect at will, and each round asks all workers without an award. */
 const ASK_AGAIN_MS = 500
 
-/** A worker says what it lends. When one comes, every job asks for bids at once, or very soon. */
+/** Records a worker's offer. Its first offer triggers an early auction round in every job. */
 export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   const { state, now } = turn
   const before = worker.offer
   if (before !== undefined && offer.offerSeq < before.seq) return
   noteMachine(turn, worker.peer, offer.name ?? '')
   delete worker.rejection
-  // its owner has taken the drain back
+  // its owner cancelled the drain
   if (offer.suspended === undefined) worker.draining = false
   worker.offer = viewOf(offer, now)
   if (before?.speed !== offer.speed) delete state.usualSpeed
@@ -105,19 +105,19 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   for (const job of state.jobs.values()) job.nextRoundAt = Math.min(job.nextRoundAt, job.askedAt + ASK_AGAIN_MS)
 }
 
-/** Tasks at a time a single worker is believed to run: more would only hoard leases. */
+/** Caps advertised slots, to prevent lease hoarding. */
 const MOST_SLOTS = LIMITS.workerSlots
-/** An offer holds this long at most, whatever it says. */
+/** Caps the validity that an offer declares. */
 const MOST_VALID_MS = 600_000
-/** In the names of all its GPUs together. Each job that waits for a model searches them in every turn. */
+/** Total length of an offer's GPU names, which every job that waits for a GPU searches in every turn. */
 const GPU_CHARS = 2048
 
-/** Drivers write them in ASCII. Other letters can take twenty times as long to compare without their case. */
+/** Drivers report ASCII names. Case-insensitive matching of other characters can be twenty times slower. */
 function plainModels(gpus: readonly string[]): readonly string[] {
   return gpus.map(model => model.slice(0, GPU_CHARS / gpus.length).replaceAll(/[^ -~]+/g, '?'))
 }
 
-/** Reports print its texts between their own lines. */
+/** Reduces strings to one line, so that they cannot inject lines into reports. */
 function viewOf(offer: Offer, now: number): OfferView {
   return {
     seq: offer.offerSeq,
@@ -143,12 +143,12 @@ function viewOf(offer: Offer, now: number): OfferView {
   }
 }
 
-/** Machines remembered at most, beside the owner's: strangers come with new identities all the time. */
+/** Remembered machines besides own workers. Untrusted peers can rotate identities freely. */
 const MOST_MACHINES = 5000
-/** After a crash of the coordinator, `seenAt` is too old by this much at most, milliseconds. */
+/** How often `seenAt` is persisted, and so its maximum staleness after a crash. */
 const STEP_MS = 600_000
 
-/** A machine says what it is called, and is there. */
+/** Records a machine's name and last-seen time. */
 function noteMachine(turn: Turn, peer: string, said: string): void {
   const { machines, ownMachines } = turn.state
   const known = machines.get(peer)
@@ -170,7 +170,7 @@ function noteMachineLeft(turn: Turn, peer: string): void {
 
 function remember(turn: Turn, peer: string, machine: KnownMachine): void {
   const { machines } = turn.state
-  // the order is that of the last word of each
+  // reinsert to maintain LRU order
   machines.delete(peer)
   machines.set(peer, machine)
   turn.write(MACHINES.put(peer, machine))

@@ -1,9 +1,9 @@
 import { sortable, type Store, type Write } from '../model/services.ts'
 
-/** Names an entry of a collection. A key of several parts can be read by its first parts; numbers sort as numbers. */
+/** An entry's key. Composite keys support prefix scans, and numbers sort numerically. */
 type Key = string | readonly (string | number)[]
 
-/** How a value looks in the database, where JSON alone cannot hold it. */
+/** Converts values that plain JSON cannot represent. */
 export interface Codec<T> {
   readonly toJson: (value: T) => unknown
   /** @param json the parsed text */
@@ -12,13 +12,13 @@ export interface Codec<T> {
 
 const PLAIN: Codec<unknown> = { toJson: value => value, fromJson: json => json }
 
-/** Values of one type in the database, under keys that start with the collection's name. */
+/** A typed set of database records under one key prefix. */
 export class Collection<T> {
   readonly #prefix: string
   readonly #codec: Codec<T>
   readonly #encode = (value: T): string => JSON.stringify(this.#codec.toJson(value))
 
-  /** @param codec needed where `T` holds more than JSON does, such as a bigint */
+  /** @param codec required if `T` has non-JSON values, such as bigints */
   constructor(name: string, codec: Codec<T> = PLAIN as Codec<T>) {
     this.#prefix = `${name}/`
     this.#codec = codec
@@ -44,8 +44,8 @@ export class Collection<T> {
   }
 
   /**
-   * Reads values in the order of their keys, each with its key as text.
-   * @param under reads only keys that begin with these parts, and yields the rest of each key
+   * Yields entries in key order.
+   * @param under a key prefix to scan, which is stripped from the yielded keys
    */
   async *entries(store: Pick<Store, 'range'>, under?: Key): AsyncGenerator<readonly [key: string, value: T]> {
     const first = under === undefined ? this.#prefix : `${this.key(under)}/`
@@ -58,13 +58,12 @@ export class Collection<T> {
     for await (const [, value] of this.entries(store, under)) yield value
   }
 
-  /** The value of a stored text. */
   decode(text: string): T {
     return this.#codec.fromJson(JSON.parse(text) as never)
   }
 }
 
-/** Makes its text when it is first read: within a turn most writes are replaced by a later one before that. */
+/** Serializes on first read, since most writes are overwritten within their turn. */
 export class LateWrite<T> implements Write {
   readonly key: string
   readonly #of: T
@@ -110,7 +109,7 @@ function pathOf(key: Key): string {
 
 type BigintField<T> = { [K in keyof T]-?: T[K] extends bigint ? K : never }[keyof T]
 
-/** Stores these fields, which hold bigints, as decimal text. */
+/** Stores these bigint fields as decimal strings. */
 export function withBigints<T extends object>(...fields: readonly BigintField<T>[]): Codec<T> {
   const convert = (value: object, change: (field: never) => unknown): object => {
     const converted: Record<PropertyKey, unknown> = { ...value }

@@ -16,8 +16,8 @@ export interface LogNote {
 }
 
 /**
- * One turn of a node: the events of a moment and everything they decided. The event loop stores the writes in one
- * synced batch first; messages and effects leave only after it. The last write of a key wins.
+ * One turn of a node: a batch of events and their output. The event loop commits the writes in one synced batch, and
+ * only then releases messages and effects. The last write of a key wins.
  */
 export class NodeTurn<State extends NodeState, Effect> {
   /** milliseconds since the epoch */
@@ -40,15 +40,15 @@ export class NodeTurn<State extends NodeState, Effect> {
     if (peer !== this.state.self) this.sends.push({ peer, message })
   }
 
-  /** Sends a message that can wait for the next frame to this peer, or for a tick. */
+  /** Piggybacks a message on the next frame to this peer, or sends it on a later tick. */
   sendWithNext(peer: string, message: Message): void {
     if (peer !== this.state.self) this.state.delayed.add(peer, message, this.now)
   }
 
-  /** Sends the messages that wait for these peers, ahead of the other messages of this turn. */
+  /** Flushes these peers' delayed messages, ahead of this turn's other messages. */
   sendDelayed(peers: Iterable<string>): void {
     const waiting = [...peers].flatMap(peer => this.state.delayed.take(peer).map(message => ({ peer, message })))
-    // not by `unshift`: a stranger can have more wait than a call takes arguments, and that would end the node
+    // not `unshift(...)`: an untrusted peer could queue enough to exceed the argument limit and crash the node
     if (waiting.length > 0) this.sends = [...waiting, ...this.sends]
   }
 
@@ -66,18 +66,17 @@ export class NodeTurn<State extends NodeState, Effect> {
 
   /** The writes of the turn, one for each key. */
   writes(): Write[] {
-    // a write may compute its value when it is read: this reads each value once
+    // evaluate each lazy write once
     return [...this.#writes.values()].map(({ key, value }) => ({ key, value }))
   }
 }
 
 /**
- * Longest wait for another frame. It is longer than the usual time between two frames to a busy peer, so that such a
- * peer gets no extra ones.
+ * Maximum delay of a message. Exceeds the usual frame interval of a busy peer, which therefore gets no extra frames.
  */
 const LONGEST_WAIT_MS = 150
 
-/** Messages that wait for the next frame to their peer, because a frame of their own costs too much. */
+/** Messages held for the next frame to their peer, to save per-frame overhead. */
 export class DelayedMessages {
   readonly #waiting = new Map<string, { readonly since: number; readonly messages: Message[]; results: number }>()
 
@@ -88,7 +87,7 @@ export class DelayedMessages {
     if (message.reveal !== undefined) waiting.results++
   }
 
-  /** How many results wait for a peer. */
+  /** Number of reveals queued for a peer. */
   results(peer: string): number {
     return this.#waiting.get(peer)?.results ?? 0
   }
@@ -98,7 +97,7 @@ export class DelayedMessages {
     return [...this.#waiting.keys()]
   }
 
-  /** Peers whose messages have waited long enough. */
+  /** Peers whose messages have reached the maximum delay. */
   overdue(now: number): readonly string[] {
     return [...this.#waiting].filter(([, { since }]) => now - since >= LONGEST_WAIT_MS).map(([peer]) => peer)
   }

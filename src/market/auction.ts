@@ -11,9 +11,8 @@ interface BidView {
 }
 
 /**
- * One round of a job's auction. All pending chunks are sold together, and each
- * winner gets the price it bid. The round closes when every worker that was asked
- * has answered, or at its end.
+ * One pay-as-bid auction round for all of a job's pending chunks. It closes when every invited worker has responded,
+ * or at its deadline.
  */
 export interface Round {
   readonly number: number
@@ -22,12 +21,12 @@ export interface Round {
   readonly waiting: ReadonlySet<string>
   readonly bids: ReadonlyMap<string, BidView>
   readonly refusals: ReadonlyMap<string, Reason>
-  /** by how much bids are above what the job pays */
+  /** the excess of bids above the price ceiling */
   readonly tooDear: ReadonlyMap<string, { readonly byUnits: bigint; readonly byPerMille: number }>
 }
 
 export const ROUND_MS = 2000
-/** How often a job is offered again while it lacks capacity. */
+/** Interval between rounds while a job lacks capacity. */
 export const REOPEN_MS = 3000
 
 export function openRound(number: number, now: number, asked: readonly string[]): Round {
@@ -41,7 +40,7 @@ export function openRound(number: number, now: number, asked: readonly string[])
   }
 }
 
-/** The reason for both sides: the worker may see it before it bids, the coordinator when it gets the bid. Units. */
+/** Used by the worker before bidding and by the coordinator on a bid. Amounts are units. */
 export function priceTooHigh(price: bigint, most: bigint): Reason {
   return reason('PRICE_TOO_HIGH', `asks ${formatByc(price)} BYC a chunk, the job pays at most ${formatByc(most)} BYC`)
 }
@@ -80,15 +79,15 @@ export function roundIsOver(round: Round, now: number): boolean {
 /** The result of one bid. */
 export type BidOutcome =
   | { readonly kind: 'won' }
-  /** compared with the last bid that was needed */
+  /** relative to the marginal winning bid */
   | { readonly kind: 'lost'; readonly loss: Loss }
-  /** above what the job pays */
+  /** above the price ceiling */
   | { readonly kind: 'too-dear'; readonly byUnits: bigint; readonly byPerMille: number }
   /** no chunk was left to run when the round closed */
   | { readonly kind: 'unneeded' }
 
 interface Closed {
-  /** best first; the losers stand by */
+  /** best first; losing bids remain on standby */
   readonly ranking: readonly BidView[]
   /** of workers that did not bid, or bid too much */
   readonly refusals: ReadonlyMap<string, Reason>
@@ -97,8 +96,8 @@ interface Closed {
 }
 
 /**
- * Ranks the bids of a round by their expected cost. The best ones win, until their slots cover the waiting executions.
- * @param wanted executions that wait to be leased
+ * Ranks bids by expected cost. The best win until their slots cover the demand.
+ * @param wanted executions waiting to be leased
  */
 export function closeRound(round: Round, scoreOf: (bid: BidView) => ScoreTerms, wanted: number): Closed {
   const scored = [...round.bids.values()]
@@ -127,10 +126,7 @@ function without(set: ReadonlySet<string>, value: string): ReadonlySet<string> {
   return copy
 }
 
-/**
- * Candidates compared for one chunk. Three of many are enough to find a good one, and so few that coordinators do not
- * all choose the same.
- */
+/** Power of three choices: enough to find a good worker, and few enough to avoid herding among coordinators. */
 const SAMPLE = 3
 
 /**
@@ -158,7 +154,7 @@ function drawn(count: number, fraction: () => number): readonly number[] {
   if (count <= SAMPLE) return Array.from({ length: count }, (_, i) => i)
   const places: number[] = []
   for (let i = 0; i < SAMPLE; i++) {
-    // a place among the remaining ones: move it past those drawn before
+    // draw among the remaining indexes, then skip those already taken
     let place = Math.floor(fraction() * (count - i))
     for (const taken of [...places].sort((a, b) => a - b)) if (place >= taken) place++
     places.push(place)
@@ -166,23 +162,23 @@ function drawn(count: number, fraction: () => number): readonly number[] {
   return places
 }
 
-/** The figures behind the score of a bid; see `scoreTerms`. */
+/** Inputs of `scoreTerms`. */
 interface ScoreInput {
   /** units for one chunk */
   readonly price: number
   /** milliseconds a chunk is expected to take on this worker, queueing and transfer included */
   readonly expectedMs: number
-  /** chance in [0, 1] that an attempt there fails */
+  /** probability that an attempt fails */
   readonly failureChance: number
   /** executions per accepted chunk there: about 2 on probation, 1 + audit rate once established */
   readonly executions: number
-  /** units one millisecond of waiting is worth */
+  /** cost of one millisecond of waiting, units */
   readonly valuePerMs: number
 }
 
 export const SCORE_TERMS = ['price', 'time', 'failure', 'executions'] as const
 export type ScoreTerm = (typeof SCORE_TERMS)[number]
-/** A score by its parts, units each; together they are the expected cost of a chunk. */
+/** The terms of a score, in units. Their sum is a chunk's expected cost. */
 export type ScoreTerms = Readonly<Record<ScoreTerm, number>>
 
 /**
@@ -223,7 +219,7 @@ export function lossAgainst(loser: ScoreTerms, winner: ScoreTerms): Loss {
 
 const MOST_PER_MILLE = 1_000_000
 
-/** A younger attempt is never run a second time. */
+/** Minimum age of an attempt for speculative execution. */
 const MIN_AGE_MS = 2000
 
 /** True when an attempt is so late that an idle worker should run the chunk too. */
@@ -231,7 +227,7 @@ export function isStraggler(ageMs: number, medianMs: number): boolean {
   return ageMs > Math.max(MIN_AGE_MS, 1.5 * medianMs)
 }
 
-/** How many slots may run chunks a second time because their first attempt is late: 15 %, and at least one. */
+/** Slots available for speculative copies: 15 %, and at least one. */
 export function mostCopies(slots: number): number {
   return Math.max(1, Math.floor(slots * 0.15))
 }

@@ -1,8 +1,8 @@
-/** The figures behind the expected time of a chunk at a worker. */
+/** Inputs of `estimate`. */
 interface EstimateInput {
-  /** leases that the worker has */
+  /** the worker's open leases */
   readonly inFlight: number
-  /** leases that it runs at a time */
+  /** the worker's concurrency */
   readonly slots: number
   /** the run alone, on this worker */
   readonly workMs: number
@@ -11,7 +11,7 @@ interface EstimateInput {
   readonly imageBytes: number
   /** bytes per second; 0 when unknown */
   readonly bandwidth: number
-  /** measured time of a lease beyond the run: messages and content */
+  /** measured messaging and transfer overhead per lease */
   readonly overheadMs: number
   readonly kappa: number
 }
@@ -47,10 +47,7 @@ export function estimate({
   return { plainMs, expectedMs: kappa * plainMs }
 }
 
-/**
- * How much more a second counts as a deadline comes near: needed over remaining time, from 1 (enough time, or no
- * deadline) to 10 (too late).
- */
+/** Multiplier on the value of time: needed over remaining time, clamped between 1 (no deadline pressure) and 10. */
 export function urgency(neededMs: number, leftMs: number | undefined): number {
   if (leftMs === undefined) return 1
   return leftMs <= 0 ? MOST_URGENT : Math.min(MOST_URGENT, Math.max(1, neededMs / leftMs))
@@ -82,7 +79,7 @@ interface Measured {
   readonly estimatedMs: number
   /** from lease to commit, by the coordinator's clock */
   readonly actualMs: number
-  /** the run alone; never more than `actualMs`, whatever the worker says */
+  /** self-reported run time, capped at `actualMs` */
   readonly ranMs: number
   /** median run of the job */
   readonly medianMs: number
@@ -92,9 +89,9 @@ export const KAPPA_RANGE = [0.5, 4] as const
 export const PACE_RANGE = [0.02, 50] as const
 /** Weight of the newest measurement. The first ten all have the same weight. */
 const SMOOTHING = 0.1
-/** A class of app has figures of its own after this many measurements. */
+/** Samples needed before an app class uses its own calibration. */
 const ENOUGH = 3
-/** Shorter times say more about clocks than about machines. */
+/** Shorter times are clock noise. */
 const LEAST_MS = 1
 const REMEMBERED_APPS = 32
 
@@ -137,7 +134,7 @@ function updated(
   }
 }
 
-/** A pace after one more run. */
+/** Updates a pace with one more run. */
 export function smoothedPace(
   before: number,
   { ranMs, medianMs }: Pick<Measured, 'ranMs' | 'medianMs'>,
@@ -152,14 +149,13 @@ function clamp(value: number, [least, most]: readonly [number, number]): number 
 }
 
 /**
- * What is left of a run that has taken so long, milliseconds. A run that takes much longer than usual is taken to go on
- * for as long again.
+ * Expected remaining milliseconds of a run. One far beyond the usual duration is assumed to take about as long again.
  */
 export function leftOfRun(tookMs: number, usualMs: number): number {
   return tookMs <= usualMs ? usualMs - tookMs : Math.max(0, tookMs - 2 * usualMs)
 }
 
-/** Most work queued at a worker, beside the running chunks. */
+/** Maximum work queued at a worker, besides the running chunks. */
 const QUEUE_AHEAD_MS = 100
 const MAX_DEPTH = 64
 
@@ -173,11 +169,9 @@ interface PrefetchInput {
 }
 
 /**
- * How many leases per slot keep a worker busy: one that runs, and enough to cover
- * 1.5 round trips. At most 4, or as many short chunks as run within 100 ms. Near
- * the end of a job there are fewer, so that no worker holds chunks that others
- * could run now; a lease that waits for a round trip only would start no sooner
- * elsewhere.
+ * Leases per slot that keep a worker busy: one running, plus enough for 1.5 round trips. Capped at 4, or 100 ms of
+ * short chunks. Shrinks near the end of a job to prevent hoarding, except for leases that only cover a round trip and
+ * would start no sooner elsewhere.
  */
 export function prefetchDepth(input: PrefetchInput): number {
   const chunkMs = Math.max(0.05, input.chunkMs)
@@ -195,24 +189,23 @@ interface LeaseTimes {
   /** when the slot became free before this run; 0 for its first run */
   readonly slotFreeAt: number
   readonly committedAt: number
-  /** as the worker says */
+  /** self-reported by the worker */
   readonly ranMs: number
 }
 
-/** Longest believable round trip; a longer time has another cause. */
+/** Longest plausible round trip. */
 const MOST_MS = 1000
-/** A slot counts as idle before a run when the gap is longer than this share of the run: clocks are not exact. */
+/** A gap above this fraction of the run means that the slot was idle. Allows for clock error. */
 const IDLE_SHARE = 0.1
-/** Weight of a lease that an idle slot had waited for. */
+/** Weight of a sample from an idle slot. */
 const WAITED_WEIGHT = 0.3
-/** How much the estimate sinks with every lease that no slot had waited for. */
+/** Decay of the estimate for each lease that was queued. */
 const FED_DECAY = 0.02
 
 /**
- * Estimates the round trip of a lease, with everything both sides do beside the run. Only a slot that was idle shows
- * it, because its lease started when it arrived. A lease that queued behind others shows only that the worker had
- * enough leases: then the estimate sinks slowly, until a slot is idle again.
- * @param before the estimate so far; 0: none yet
+ * Updates the estimated lease round trip, including overhead on both sides. Only an idle slot gives a sample, since
+ * its lease starts on arrival. After a queued lease, the estimate decays slowly until a slot is idle again.
+ * @param before the current estimate; 0 if none
  */
 export function withLease(before: number, { leasedAt, slotFreeAt, committedAt, ranMs }: LeaseTimes): number {
   const beyond = Math.min(MOST_MS, Math.max(0, committedAt - leasedAt - ranMs))

@@ -1,7 +1,6 @@
 /**
- * Equal shares by max-min fairness. Each gets an equal share, or less if it wants less; the others share the rest
- * equally.
- * @param wants slots each could use now
+ * Max-min fair allocation of slots.
+ * @param wants current demand, by key
  */
 export function equalShares(slots: number, wants: ReadonlyMap<string, number>): ReadonlyMap<string, number> {
   const shares = new Map([...wants.keys()].map(key => [key, 0]))
@@ -19,7 +18,7 @@ export function equalShares(slots: number, wants: ReadonlyMap<string, number>): 
 }
 
 interface Account {
-  /** machine time it got, on the common clock, milliseconds */
+  /** machine time received, in virtual milliseconds */
   served: number
   /** smoothed length of its runs; undefined until the first has ended */
   runMs?: number
@@ -29,15 +28,15 @@ interface Account {
 const SMOOTHING = 0.2
 
 /**
- * Start-time fair queueing (Goyal, Vin, Cheng 1996) of a machine's time: the one that got least comes next. A run is
- * charged with its expected length when it begins, and corrected when it ends. Nobody stays behind the clock, so that
- * time cannot be saved up: neither in a pause, nor by a run that never gets going while others move the clock on.
+ * Start-time fair queueing (Goyal, Vin, Cheng 1996) of machine time: the least-served key goes next. A run is charged
+ * its expected duration up front and corrected when it ends. No key lags the virtual clock, so credit cannot be banked
+ * by idling or by a run that never starts.
  */
 export class FairQueue {
   readonly #accounts = new Map<string, Account>()
   #clock = 0
 
-  /** @param active those with something to run; the others are forgotten once the clock has passed them */
+  /** @param active keys with work; the others are dropped once the virtual clock passes them */
   attend(active: ReadonlySet<string>): void {
     for (const [key, account] of this.#accounts) {
       if (account.served > this.#clock) continue
@@ -46,9 +45,7 @@ export class FairQueue {
     }
   }
 
-  /**
-   * The waiting one that got least time, the first of several with the same; undefined when none waits.
-   */
+  /** The least-served waiting key, the first on a tie. */
   next(waiting: Iterable<string>): string | undefined {
     let first: string | undefined
     let least = Infinity
@@ -61,7 +58,7 @@ export class FairQueue {
     return first
   }
 
-  /** How much more time one got than another, milliseconds. */
+  /** How much more service `key` has received than `other`. */
   leadMs(key: string, other: string): number {
     return this.#account(key).served - this.#account(other).served
   }
@@ -76,8 +73,8 @@ export class FairQueue {
   }
 
   /**
-   * Ends a run, and corrects its charge.
-   * @param besideMs time of further slots that it took, which says nothing of the length of the next
+   * Ends a run and corrects its charge.
+   * @param besideMs time on additional slots; charged, but excluded from the duration estimate
    */
   end(key: string, charged: number, ranMs: number, besideMs = 0): void {
     const account = this.#account(key)
@@ -85,12 +82,12 @@ export class FairQueue {
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 
-  /** Charges time that is of no run. It gives none back. */
+  /** Charges time outside any run. Ignores negative amounts. */
   charge(key: string, ms: number): void {
     if (ms > 0) this.#account(key).served += ms
   }
 
-  /** Expected length of its next run; before its first one has ended, the average of the others. */
+  /** Expected duration of a key's next run; the mean of the others until it has finished one. */
   runMs(key: string): number {
     const own = this.#accounts.get(key)?.runMs
     if (own !== undefined) return Math.max(1, own)
@@ -108,5 +105,7 @@ export class FairQueue {
 
 /** The charge before any run has ended. */
 const UNKNOWN_MS = 100
-/** A stranger can make a run of its own last for days at no cost, and a run that is recalled keeps its charge. */
+/**
+ * Caps that guess: an untrusted peer can stretch its own runs to days for free, and a recalled run keeps its charge.
+ */
 const MOST_GUESSED_MS = 60_000

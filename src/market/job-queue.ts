@@ -1,10 +1,10 @@
 import { FairQueue } from './fair-share.ts'
 
-/** A job that waits for machines. Times are machine time, milliseconds. */
+/** A queued job's demand. Times are machine time. */
 export interface Claim {
   readonly jobId: string
   readonly user: string
-  /** all that the user's jobs took lately and still need */
+  /** the user's recent usage plus remaining demand */
   readonly userMs: number
   /** set by the user: higher comes first */
   readonly priority: number
@@ -12,21 +12,21 @@ export interface Claim {
 }
 
 /**
- * Orders jobs: first those of the user who asks for least, then by priority, then the one that is done soonest. So a
- * small job does not wait for a big one, which hardly notices it.
+ * Orders jobs by lowest user demand, then priority, then shortest remaining time, so small jobs do not wait for large
+ * ones.
  */
 export function byTurn(a: Claim, b: Claim): number {
   if (a.user !== b.user && a.userMs !== b.userMs) return a.userMs - b.userMs
   return b.priority - a.priority || a.leftMs - b.leftMs || (a.jobId < b.jobId ? -1 : 1)
 }
 
-/** The part of the machine time for which jobs compete that does not go to the first of them. */
+/** Share of contended machine time reserved for the jobs behind the first. */
 const SHARE_OF_OTHERS = 0.1
 
-/** Most machine time that a user can be owed, milliseconds: as long as one task may run. */
+/** Caps a user's compensation at the longest task timeout. */
 const MOST_OWED_MS = 86_400_000
 
-/** A job that could have a chunk now. */
+/** A job that can lease a chunk now. */
 export interface WaitingJob {
   readonly jobId: string
   readonly user: string
@@ -34,17 +34,15 @@ export interface WaitingJob {
   readonly runMs: number
 }
 
-/**
- * Divides machine time: most of it goes to the first job in line, the rest to the others in turn. None stands still.
- */
+/** Gives most machine time to the first job, and shares the rest fairly so that no job starves. */
 export class JobQueue {
   readonly #others = new FairQueue()
-  /** machine time that the others may have, milliseconds */
+  /** machine time accrued for the other jobs */
   #savedMs = 0
-  /** by user who waits: machine time that they have before all others, milliseconds; see `noteOverrun` */
+  /** compensation by waiting user, served first; see `noteOverrun` */
   #owedMs = new Map<string, number>()
 
-  /** @param claims of all jobs that have chunks to run. Time cannot be saved up while there is only one. */
+  /** @param claims all jobs with pending chunks. No time accrues while there is only one. */
   attend(claims: readonly Claim[]): void {
     this.#others.attend(new Set(claims.map(({ jobId }) => jobId)))
     if (claims.length < 2) this.#savedMs = 0
@@ -52,8 +50,8 @@ export class JobQueue {
   }
 
   /**
-   * A run took so much longer than expected, and other users who wait get their part of that time. What is expected is
-   * the word of its user, who could say that runs of a day take no time, and so stay first in line for good.
+   * Compensates other waiting users for a run that exceeded its estimate by `ms`. Users supply the estimates, and
+   * could otherwise stay first forever by understating them.
    */
   noteOverrun(user: string, ms: number): void {
     const others = this.#owedMs.size - Number(this.#owedMs.has(user))
@@ -71,7 +69,7 @@ export class JobQueue {
     return this.#owedTo(user) >= runMs
   }
 
-  /** Whose chunk is leased next. */
+  /** The job that gets the next lease. */
   next<T extends WaitingJob>(line: readonly T[]): T | undefined {
     const [owed] = line.filter(job => this.#isOwed(job)).sort((a, b) => this.#owedTo(b.user) - this.#owedTo(a.user))
     if (owed !== undefined) return owed
@@ -81,7 +79,7 @@ export class JobQueue {
     return other !== undefined && this.#savedMs >= other.runMs ? other : first
   }
 
-  /** A job of this line got a chunk. */
+  /** Accounts for a lease given to `job`. */
   charge(line: readonly WaitingJob[], job: WaitingJob): void {
     const { jobId, user, runMs } = job
     if (this.#isOwed(job)) {

@@ -16,42 +16,39 @@ export function chunkPrice(needs: RequirementsView, workMs: number, priceLevel: 
   return (perMs * BigInt(Math.max(1, Math.ceil(workMs))) * BigInt(priceLevel)) / 1000n
 }
 
-/** What a lease agrees on: the most that its result is paid, and the time for which it is that much. */
+/** A lease's payment terms: the maximum payment and the run time that it covers. */
 export interface AgreedPay {
   /** units */
   readonly price: bigint
-  /** milliseconds; without it the result is paid the price, however long it takes */
+  /** if unset, the price is flat */
   readonly mostMs?: number
 }
 
-/**
- * The agreement for a worker that asks a price for an estimated time: the same rate for as long as a task may run, up
- * to a limit for one chunk.
- */
+/** Extends a bid's rate to the task timeout, capped at the per-chunk limit. */
 export function agreedPay(asked: bigint, estimatedMs: number, longestMs: number, limit: bigint): Required<AgreedPay> {
   const mostMs = Math.max(1, Math.ceil(estimatedMs), Math.floor(longestMs))
   const price = priceFor(asked, estimatedMs, mostMs)
   return price <= limit ? { price, mostMs } : limited({ price, mostMs }, limit)
 }
 
-/** What so much time costs at the rate of a bid, units. */
+/** Cost of `ms` at a bid's rate, units. */
 export function priceFor(asked: bigint, estimatedMs: number, ms: number): bigint {
   return (asked * BigInt(ms)) / BigInt(Math.max(1, Math.ceil(estimatedMs)))
 }
 
-/** The same rate, for as long as a smaller sum lasts. */
+/** The same rate with a lower cap. */
 export function limited({ price, mostMs }: Required<AgreedPay>, limit: bigint): Required<AgreedPay> {
   return { price: limit, mostMs: Math.max(1, Number((BigInt(mostMs) * limit) / price)) }
 }
 
-/** Pay for a task that ran so long, units. */
+/** Payment for a run of `ranMs`, units. */
 export function payFor({ price, mostMs }: AgreedPay, ranMs: number): bigint {
   if (mostMs === undefined || ranMs >= mostMs) return price
   const ms = BigInt(Math.max(1, Math.ceil(ranMs)))
   return (price * ms + BigInt(mostMs) - 1n) / BigInt(mostMs)
 }
 
-/** What the time beyond the agreement would have cost at its rate, units. */
+/** Value of the unpaid time beyond the agreed maximum, units. */
 export function unpaidFor({ price, mostMs }: AgreedPay, ranMs: number): bigint {
   return mostMs === undefined || ranMs <= mostMs ? 0n : priceFor(price, mostMs, Math.ceil(ranMs - mostMs))
 }
@@ -84,18 +81,20 @@ export function clampPrice(price: bigint, minimum: bigint | undefined, maximum: 
 
 const STRENGTH: Readonly<Record<Isolation, number>> = { process: 0, namespaces: 1, container: 2 }
 
-/** Containers have an isolation of their own; the offer names that of the other platforms. */
+/** The offer's isolation applies to all platforms except containers. */
 function isolationOf(platform: string, offer: Pick<OfferView, 'isolation'>): Isolation {
   return platform === 'docker' ? 'container' : offer.isolation
 }
 
-/** What of an offer decides whether a job can run there. */
+/** The offer fields that requirements are matched against. */
 type OfferedMachine = Pick<
   OfferView,
   'platforms' | 'cores' | 'memoryMiB' | 'diskMiB' | 'gpus' | 'isolation' | 'egress' | 'arch' | 'runtimes'
 >
 
-/** An offer can have 16,000 characters in a list, and each job that waits looks at it in every turn. */
+/**
+ * Truncates lists in messages: an offer's can have 16,000 characters, and every waiting job formats it in every turn.
+ */
 const LISTED_CHARS = 200
 
 function listed(names: readonly string[]): string {
@@ -115,7 +114,7 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
       reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${listed(offer.platforms) || 'none'}`)
     )
   }
-  // with a part of a core it runs what asks for one, slowly: its speed says so
+  // a fractional core satisfies a one-core requirement; the advertised speed reflects it
   if (Math.max(1, offer.cores) < needs.minCores)
     reasons.push(reason('CORES_TOO_FEW', `needs ${needs.minCores} cores, offers ${offer.cores}`))
   if (offer.memoryMiB < needs.minMemoryMiB) {
@@ -132,7 +131,7 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
   if (STRENGTH[isolation] < STRENGTH[needs.isolation]) {
     reasons.push(reason('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`))
   }
-  // an app of the machine's owner may use its network
+  // the machine owner's apps may use its network
   const mayReachOut = needs.platform === 'host' || (needs.platform === 'docker' && offer.egress)
   if (needs.network !== 'none' && !mayReachOut) {
     reasons.push(

@@ -16,21 +16,20 @@ import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
 
-/** One chunk of a job: all that its app is given, and what came of it. */
+/** A chunk's full app input and its outcome. */
 export interface ChunkView {
   readonly jobId: string
   readonly chunk: number
   readonly state: Chunk['state']
   /** `name@version` of the app that ran it, or will */
   readonly app: string
-  /** content of `data.bin`; `isHere`: it can be fetched */
+  /** content of `data.bin`; `isHere` if it can be downloaded */
   readonly input: BlobRef & { readonly isHere: boolean }
   readonly environment: EnvironmentInput
-  /** longest run, milliseconds */
   readonly timeoutMs: number
   /** whether an app on a stock python image runs in python-wasm */
   readonly allowWasm: boolean
-  /** the files of its result, once it is accepted and until they went into the output */
+  /** result files, from acceptance until assembly */
   readonly result?: readonly FileRef[]
   readonly error?: JobError
   readonly attempts: readonly AttemptView[]
@@ -55,7 +54,7 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   const isLost = record.state === 'COMPLETED' && chunk.state === 'FAILED'
   await noteShown(io, record, isLost ? 'kept' : 'piece', [chunk.input])
   await noteShown(io, record, 'piece', result ?? [])
-  // what an ended job has given back may be here for that of another user
+  // content released by a finished job may still be stored for another user's job
   const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
   const { sha256, size } = chunk.input
   return {
@@ -86,23 +85,23 @@ export function attemptViews(chunk: Chunk) {
     ...('reason' in attempt ? { reason: attempt.reason } : {}),
     ...(attempt.usage === undefined ? {} : { usage: attempt.usage }),
     chunkState: chunk.state,
-    // hash of the list of files that counts as the chunk's result
+    // hash of the accepted result's file list
     ...(chunk.value === undefined ? {} : { result: chunk.value }),
     ...(chunk.error === undefined ? {} : { error: chunk.error })
   }))
 }
 
-/** Looks of a running job after which every chunk is looked at again. */
+/** Polls of a running job between full scans. */
 const FULL_LOOK = 50
 
 /**
- * Follows how far each chunk of a job is. A look costs what may have changed since the last one, not the size of the
- * job; only a chunk that was decided, opened and decided again in between is seen later.
+ * Tracks per-chunk progress. A poll visits only chunks that may have changed, so a chunk that was reopened and decided
+ * again between polls shows up at the next full scan.
  */
 export class ChunkWatch {
   readonly #io: CoordinatorIo
   readonly #job: Job
-  /** A byte for each chunk: its place in `CHUNK_STEPS`. The next look changes them. */
+  /** Index into `CHUNK_STEPS` for each chunk. Mutated by the next poll. */
   steps = new Uint8Array()
   #open: readonly number[] = []
   #freshFrom = 0
@@ -114,7 +113,7 @@ export class ChunkWatch {
     this.#job = job
   }
 
-  /** Pairs of a chunk's number and its new step; undefined when most of them changed. */
+  /** Flat pairs of chunk index and new step; undefined if most chunks changed. */
   async look(): Promise<readonly number[] | undefined> {
     const { record, chunks, active, wanting, freshFrom } = this.#job
     const { state } = record

@@ -2,7 +2,7 @@ import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { isContentOf, noteUpload } from '../io/content/user-content.ts'
 
-/** Content by hash: files of jobs and blocks. */
+/** Content-addressed files of jobs and blocks. */
 export class ContentAccess {
   readonly #io: CoordinatorIo
 
@@ -11,8 +11,8 @@ export class ContentAccess {
   }
 
   /**
-   * Stores content. It stays long enough to be named by a job or block.
-   * @param options.expect its SHA-256, where the sender knows it
+   * Stores a blob and retains it long enough for a job or block to reference it.
+   * @param options.expect the expected SHA-256, if known
    */
   async upload(
     user: string,
@@ -22,7 +22,7 @@ export class ContentAccess {
     const { blobs, locks } = this.#io
     const lock = async (sha256: string): Promise<void> => {
       await locks.lock(sha256)
-      // before it stays: a full disk refuses the note, and nothing deletes content without one
+      // record the upload first: this fails on a full disk, and unrecorded blobs are never collected
       await noteUpload(this.#io, user, sha256)
     }
     const ref = await blobs.put(data, { ...options, lock })
@@ -31,8 +31,8 @@ export class ContentAccess {
   }
 
   /**
-   * Takes a file that a command of this coordinator's user put into its folder for them, in place of an upload.
-   * @throws NS_E_BLOB_MISSING when it cannot be read, or was changed since its hash was made
+   * Adopts a file that a local client staged in the coordinator's directory instead of uploading it.
+   * @throws NS_E_BLOB_MISSING if it is unreadable or has changed since it was hashed
    */
   async lend(user: string, name: string, file: Parameters<CoordinatorIo['blobs']['lend']>[1]): Promise<void> {
     await this.#io.locks.lock(file.sha256)
@@ -40,7 +40,7 @@ export class ContentAccess {
     await noteUpload(this.#io, user, file.sha256)
   }
 
-  /** The size of content that is here, if the user may have it. It stays long enough to be named by a job or block. */
+  /** Returns the size of a stored blob that the user may access, and retains it like an upload. */
   async reserve(user: string, sha256: string): Promise<number | undefined> {
     await this.#io.locks.lock(sha256)
     const size = await this.size(sha256)
@@ -48,7 +48,7 @@ export class ContentAccess {
     return size
   }
 
-  /** Whether a user has sent this content, or a job of theirs names it. */
+  /** Whether the user uploaded this blob or has a job that references it. */
   async isOf(user: string, sha256: string): Promise<boolean> {
     return await isContentOf(this.#io, user, sha256)
   }

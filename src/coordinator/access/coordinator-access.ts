@@ -15,17 +15,14 @@ import { ContentAccess } from './content.ts'
 import { JobAccess } from './jobs.ts'
 import { LedgerAccess } from './ledger.ts'
 
-/** Missing machines in the status. */
+/** Offline machines listed in the status. */
 const MOST_AWAY = 10
-/** Incidents shown, the latest. */
+/** Only the most recent incidents are returned. */
 const MAX_INCIDENTS = 1000
 
 export type CommandWork = Pick<MachineView, 'running' | 'accepted'>
 
-/**
- * All that the HTTP API may do with a coordinator. It reads views, never the state itself, and its commands resolve
- * when their decision is on disk.
- */
+/** The HTTP API's facade over a coordinator. Queries return views, never raw state; commands resolve once durable. */
 export class CoordinatorAccess {
   readonly jobs: JobAccess
   readonly ledger: LedgerAccess
@@ -58,27 +55,27 @@ export class CoordinatorAccess {
       addresses: transport.addresses(),
       unreached: transport.unreached(),
       platforms: [...executors.keys()],
-      /** apps outside of containers can do here all that the user of this coordinator can */
+      /** apps outside containers run with the full privileges of the coordinator's user */
       isUnisolated: [...executors.values()].some(({ isolation }) => isolation === 'process'),
       workers: [...state.workers.values()].filter(worker => worker.connected && worker.offer !== undefined).length,
       away: awayMachines(state, clock.now()).slice(0, MOST_AWAY),
       jobs: state.jobs.size,
       ownOnly: state.config.ownOnly === true,
       isPrivate: state.config.ownOnly === true || state.config.isPrivate === true,
-      /** private jobs may run on workers of other people, which its operator has named */
+      /** private jobs may run on allowlisted third-party workers */
       trustsOthers:
         state.config.ownOnly !== true && [...state.config.trusted].some(peer => !state.ownMachines.has(peer)),
       condition: behindReason(state)
     }
   }
 
-  /** This moment in figures, for graphs. */
+  /** Snapshot of the current metrics. */
   figures(): CoordinatorFigures {
     const { state, clock } = this.#io
     return figuresOf(state, awayMachines(state, clock.now()).length)
   }
 
-  /** Where it listens. */
+  /** Listen addresses. */
   addresses(): readonly string[] {
     return this.#io.transport.addresses({ isSure: true })
   }
@@ -88,7 +85,7 @@ export class CoordinatorAccess {
     return this.#io.transport.reachability()
   }
 
-  /** Peers that this node tells others about. */
+  /** Peers that this node advertises to others. */
   introductions(): readonly PeerIntroduction[] {
     return this.#io.transport.introductions()
   }
@@ -99,8 +96,8 @@ export class CoordinatorAccess {
   }
 
   /**
-   * One worker with all that is held against it.
-   * @param end its name, its peer id, or any unique end of that
+   * A worker and its penalties.
+   * @param end its name, peer id or a unique suffix of the id
    */
   worker(end: string): MachineRecord | undefined {
     const record = viewMachine(this.#io.state, this.#find(end), this.#io.clock.now())
@@ -114,9 +111,9 @@ export class CoordinatorAccess {
   }
 
   /**
-   * Adds a worker to the machines of the coordinator's owner, or takes it out. A stranger can take any name, and try
-   * keys until its id ends in a short one.
-   * @param end its peer id, or the end of that which lists show; of one that is the owner's, as for `worker`
+   * Marks or unmarks a worker as an own worker. Names and short suffixes only match own workers, because an untrusted
+   * peer can pick any name and brute-force a short id suffix.
+   * @param end the peer id, or its short form from listings; for an own worker, as for `worker`
    */
   async setOwnMachine(end: string, isOwn: boolean): Promise<MachineRecord | undefined> {
     const peer = this.#find(end, ({ own, peer }) => own || end.endsWith(shortPeer(peer)))
@@ -125,9 +122,9 @@ export class CoordinatorAccess {
   }
 
   /**
-   * Gives a worker no more work, or some again.
-   * @param end its name, its peer id, or any unique end of that
-   * @param atOnce what it runs goes to others, instead of being finished there
+   * Stops or resumes scheduling on a worker.
+   * @param end its name, peer id or a unique suffix of the id
+   * @param atOnce reassign its running tasks instead of draining them
    */
   async dismiss(end: string, isDismissed: boolean, atOnce = false): Promise<MachineRecord | undefined> {
     const peer = this.#find(end)
@@ -135,7 +132,7 @@ export class CoordinatorAccess {
     return this.worker(peer)
   }
 
-  /** Adds a machine that joined with a code of this coordinator. */
+  /** Registers a machine that redeemed a join code. */
   async addOwnMachine(peer: string, name?: string): Promise<void> {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })
   }
@@ -148,19 +145,19 @@ export class CoordinatorAccess {
 
   #find(end: string, mayBeMeant: (machine: MachineView) => boolean = () => true): string {
     const all = this.workers()
-    // a stranger can take the id of one of its keys as the name of another, so that the first cannot be sent away
+    // an exact id wins, or a peer could evade dismissal by using that id as another key's name
     if (all.some(({ peer }) => peer === end)) return end
     const called = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
     const found = called.filter(mayBeMeant)
     const [worker] = found
     if (worker === undefined && called.length > 0)
-      throw new NightshiftError('NS_E_USAGE', `${end} is not a machine of yours, and any stranger can be called so`, {
-        remedy: 'name it by its id: "nightshift status" on that machine shows it'
+      throw new NightshiftError('NS_E_USAGE', `${end} is not a machine of yours, and names can be spoofed`, {
+        remedy: 'use its peer id, shown by "nightshift status" on that machine'
       })
     if (worker === undefined || found.length > 1) {
       throw new NightshiftError(
         'NS_E_USAGE',
-        found.length > 1 ? `${end} can be ${found.length} workers` : `no worker ${end} is known here`,
+        found.length > 1 ? `${end} matches ${found.length} workers` : `no worker ${end} is known here`,
         { remedy: '"nightshift node list" shows all' }
       )
     }

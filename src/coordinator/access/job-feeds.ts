@@ -9,11 +9,11 @@ import { noteShown } from '../io/content/user-content.ts'
 import type { Job } from '../job-state.ts'
 import { RESULTS } from '../tables.ts'
 
-// What readers get who follow jobs while these run. `JobAccess` says what each feed promises.
+// Live feeds of running jobs. `JobAccess` documents the contract of each.
 
-/** Shortest time between two looks at a job that changes, or at its log, milliseconds. */
+/** Minimum interval between updates of a feed. */
 const CHANGES_MS = 100
-/** Results with so many files together are noted as shown in one write to the disk. */
+/** Access grants for result files are written in batches of this size. */
 const FILES_AT_ONCE = 256
 
 interface Followed {
@@ -66,7 +66,7 @@ export async function* idsOfChangedJobs(io: CoordinatorIo, signal: AbortSignal):
 export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: AbortSignal): AsyncGenerator<ChunkResult> {
   const { id } = job.record
   const news = new JobNews(io, id, signal)
-  /** the last attempt of each chunk when its result was given */
+  /** each chunk's epoch when its result was last emitted */
   const seen = new Map<number, number>()
   const shown = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
     try {
@@ -74,7 +74,7 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
       return results
     } catch (error) {
       if (signal.aborted || asNightshiftError(error).code !== 'NS_E_DISK') throw error
-      // its job waits for room too, and goes on then
+      // the job also pauses until disk space is available
       await io.reserve.room(signal)
       return await shown(results)
     }
@@ -123,7 +123,7 @@ export async function* linesOfJob(
     for (let position = 0; ;) {
       const isLast = !follow || signal.aborted || jobEnded(job.record.state)
       for await (const { line, end } of logs.read(job.record.id, position)) {
-        // it may give no line for seconds, and only then would it hear that its reader has gone
+        // the filter may yield nothing for seconds, which would delay noticing a disconnected reader
         if (signal.aborted) return
         position = end
         if (isWanted(line)) yield line
@@ -138,7 +138,7 @@ export async function* linesOfJob(
   }
 }
 
-/** Changes of a job, for one reader. A change that comes while the reader is busy is kept for its next call. */
+/** Change notifications of a job for one reader. A change that arrives while the reader is busy is latched. */
 export class JobNews {
   readonly stop: () => void
   #isNew = false

@@ -36,12 +36,12 @@ import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
 import { acceptedResults, idsOfChangedJobs, JobNews, linesOfJob, viewsOfJob } from './job-feeds.ts'
 
-/** Longest time to wait for a receipt that is being made, milliseconds. */
+/** How long to wait for a pending receipt. */
 const RECEIPT_MS = 60_000
-/** What a chunk that waits takes in the database. */
+/** Database size of a pending chunk. */
 const CHUNK_BYTES = 256
 
-/** The states that a job goes through, last first; one that stalls comes back. */
+/** Job stages in reverse order. RUNNING and STALLED alternate, so they share a stage. */
 const STAGES = [
   ['DELIVERING'],
   ['ASSEMBLING'],
@@ -51,13 +51,13 @@ const STAGES = [
   ['SUBMITTED']
 ] as const
 
-/** Jobs. An id may be shortened to any unique beginning, with or without `j-`. */
+/** Job queries and commands. An id may be any unique prefix, with or without `j-`. */
 export class JobAccess {
   readonly #io: CoordinatorIo
-  /** output of jobs, as long as somebody has it: it may have millions of files, and many readers */
+  /** weak cache of output lists, which can have millions of files and many readers */
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
   readonly #oneByOne = pLimit(1)
-  /** by id: no job may come and go while that of another is looked up */
+  /** serializes submissions by id, so no job is created and removed during the unused-id check */
   readonly #beginnings = new Limiter(1)
 
   constructor(io: CoordinatorIo) {
@@ -76,15 +76,15 @@ export class JobAccess {
   }
 
   async #begin(record: JobRecord): Promise<void> {
-    // the removal of one that is there may wait for its turn already
+    // the existing job's removal may already be queued
     if (this.has(record.id)) return
     await requireUnusedId(this.#io, record.id)
     await this.#io.request({ kind: 'submit', record })
   }
 
   /**
-   * Tells what a job would cost and take. It is checked as at a submission; nothing is stored or started.
-   * @param chunks how many chunks to assume where the partitioner is a block, which is not run for a plan
+   * Estimates a job's cost and duration. Validates like a submission, but stores and starts nothing.
+   * @param chunks assumed chunk count for a custom partitioner, which a plan does not run
    */
   async plan(
     request: Submission,
@@ -107,7 +107,6 @@ export class JobAccess {
     return this.#io.state.jobs.size
   }
 
-  /** Who submitted a job, and what. */
   submitted(id: string): { readonly user: string; readonly createdAt: number; readonly spec: JobSpec } {
     const { user, createdAt, spec } = this.#find(id).record
     return { user, createdAt, spec }
@@ -118,12 +117,12 @@ export class JobAccess {
     return this.#io.state.jobs.has(id)
   }
 
-  /** What is stored of a job, without the cost of a view; undefined when there is none. */
+  /** The stored record, which is cheaper than a view. */
   record(id: string): Readonly<JobRecord> | undefined {
     return this.#io.state.jobs.get(id)?.record
   }
 
-  /** When the job came into each state, milliseconds. Of one that was retried only the last time is known. */
+  /** When the job entered each state, in milliseconds. For a retried job, only the current state is known. */
   entered(id: string): Readonly<Partial<Record<JobState, number>>> {
     const { state, stateSince, times } = this.#find(id).record
     const entered: Partial<Record<JobState, number>> = { [state]: stateSince }
@@ -143,23 +142,23 @@ export class JobAccess {
     return this.#view(job)
   }
 
-  /** Removes a job that has ended, with its output. */
+  /** Removes a finished job and its output. */
   async remove(id: string): Promise<JobView> {
     const job = this.#find(id)
     const { id: jobId, user, spec, state } = job.record
-    // a failed job had no clean-up, and that after its removal does not know whose it was
+    // a failed job has not been cleaned up, and cleanup after removal no longer knows its user
     if (jobEnded(state)) await noteUploadsUsed(this.#io, user, spec.source, this.#io.clock.now())
     await this.#io.request({ kind: 'remove', jobId })
     return this.#view(job)
   }
 
-  /** @param app name of a mended app, which runs what is left of the job; chunks that are done are kept */
+  /** @param app a fixed app to run the remaining chunks; completed chunks are kept */
   async retry(id: string, app?: string, requireRight?: RequireRight, change: AssemblyChange = {}): Promise<JobView> {
     const job = this.#find(id)
     const mended = app === undefined ? undefined : await resolveMendedApp(this.#io, job, app)
     const assembly = await resolveAssembly(this.#io, job.record, change)
     requireRight?.()
-    // all chunks that are left are written again, and the specification if it changes
+    // a retry rewrites all remaining chunks, and the spec if it changes
     const written = (mended ?? assembly) === undefined ? {} : { ...job.record.spec, ...mended, assembly }
     const bytes = job.record.chunkCount * CHUNK_BYTES + JSON.stringify(written).length
     const retry = { kind: 'retry', jobId: job.record.id, mended, assembly } as const
@@ -167,7 +166,7 @@ export class JobAccess {
     return this.#view(job)
   }
 
-  /** Attempts that workers have at the moment, or whose results are being checked. */
+  /** Attempts that are leased or being verified. */
   running(id: string): readonly RunningTask[] {
     const job = this.#find(id)
     return chunksAt(job, job.active).flatMap(chunk =>
@@ -181,7 +180,6 @@ export class JobAccess {
     )
   }
 
-  /** What the app was given as one chunk, and what came of it. */
   async chunk(id: string, index: number): Promise<ChunkView> {
     return await viewChunk(this.#io, this.#find(id).record, index)
   }
@@ -190,7 +188,7 @@ export class JobAccess {
     return await chunkProfile(this.#io, this.#find(id))
   }
 
-  /** How far each chunk is, for somebody who looks again and again. */
+  /** Per-chunk progress, for repeated polling. */
   watchChunks(id: string): ChunkWatch {
     return new ChunkWatch(this.#io, this.#find(id))
   }
@@ -202,7 +200,7 @@ export class JobAccess {
       .map(job => this.#view(job))
   }
 
-  /** Adds the bytes that each job takes on the disk. Content that jobs share counts for each of them. */
+  /** Adds each job's disk usage. Shared blobs count towards every job that uses them. */
   async withSizes(views: readonly JobView[]): Promise<readonly JobView[]> {
     await this.#io.flushed()
     const sized: JobView[] = []
@@ -217,7 +215,7 @@ export class JobAccess {
     return this.#view(this.#find(id))
   }
 
-  /** Tells why a job is where it is, and where its work and money went. */
+  /** Explains a job's state and breaks down its work and cost. */
   async explain(id: string): Promise<Explanation & { readonly costs: JobCosts }> {
     const job = this.#find(id)
     const counter = new JobCostCounter(this.#io.state.self)
@@ -238,17 +236,17 @@ export class JobAccess {
     })
   }
 
-  /** The output, for a user who may then ask for its files by their hashes. */
+  /** Lists the output and grants the job's user access to its files by hash. */
   async shownOutputs(id: string): Promise<readonly FileRef[]> {
     const files = await this.outputs(id)
-    // not yet noted where its user was an administrator then, or an earlier version made it
+    // the grant is missing if the user was an administrator at the time, or an earlier release ran the job
     await noteShown(this.#io, this.#find(id).record, 'kept', files)
     return files
   }
 
   /**
-   * A page of the attempts, and how many there are in all.
-   * @param state counts and lists only attempts in this state
+   * A page of attempts and the total count.
+   * @param state restricts both to attempts in this state
    */
   async attempts(
     id: string,
@@ -269,8 +267,8 @@ export class JobAccess {
   }
 
   /**
-   * The receipt of an ended job. A receipt that is being made is waited for.
-   * @throws NS_E_JOB_STATE, or NS_E_BLOB_MISSING when it takes too long
+   * The receipt of a finished job. Waits for a pending one.
+   * @throws NS_E_JOB_STATE, or NS_E_BLOB_MISSING on timeout
    */
   async receipt(id: string): Promise<BlobRef> {
     const { record } = this.#find(id)
@@ -288,13 +286,13 @@ export class JobAccess {
     }
     if (record.receipt !== undefined) return record.receipt
     throw new NightshiftError('NS_E_BLOB_MISSING', `there is no receipt of job ${record.id} yet`, {
-      remedy: 'ask again; the log of the coordinator says why it takes so long'
+      remedy: 'try again, or check the coordinator log for the cause of the delay'
     })
   }
 
   /** The job now and after every change, until it has ended or `signal` aborts. */
   changes(id: string, signal: AbortSignal): AsyncIterable<JobView> {
-    // found here, so that an unknown id is an error of the call and not of the first read
+    // look up eagerly, so that an unknown id fails the call rather than the first read
     const job = this.#find(id)
     return viewsOfJob(this.#io, job, () => this.#view(job), signal)
   }
@@ -310,8 +308,8 @@ export class JobAccess {
   }
 
   /**
-   * The result of each chunk once it is accepted, until the job has ended or `signal` aborts. A chunk comes again when
-   * its result was revoked and it has another.
+   * Yields each accepted result until the job ends or `signal` aborts. A chunk repeats if its result is revoked and
+   * replaced.
    */
   results(id: string, signal: AbortSignal): AsyncIterable<ChunkResult> {
     return acceptedResults(this.#io, this.#find(id), signal)
@@ -337,7 +335,7 @@ export class JobAccess {
     }
   }
 
-  /** Stored chunks have all their attempts; in memory a decided chunk has none. */
+  /** Reads from the store, because decided chunks drop their attempts from memory. */
   #chunks({ record }: Job): AsyncIterable<Chunk> {
     return CHUNKS.values(this.#io.store, record.id)
   }
@@ -348,8 +346,8 @@ export class JobAccess {
     const prefix = text.startsWith('j-') ? text : `j-${text}`
     const found = [...this.#io.state.jobs.values()].filter(job => job.record.id.startsWith(prefix))
     if (found.length > 1 && found.every(job => job.record.id !== prefix)) {
-      throw new NightshiftError('NS_E_JOB_UNKNOWN', `${text} is the beginning of ${found.length} job ids`, {
-        remedy: 'give more of the id'
+      throw new NightshiftError('NS_E_JOB_UNKNOWN', `${text} matches ${found.length} job ids`, {
+        remedy: 'use a longer prefix'
       })
     }
     const job = found.find(candidate => candidate.record.id === prefix) ?? found[0]
@@ -361,7 +359,7 @@ export class JobAccess {
   }
 }
 
-/** An attempt that is not over. */
+/** An open attempt. */
 export interface RunningTask {
   readonly id: string
   readonly chunk: number

@@ -18,7 +18,7 @@ const SEARCHED_ENTRIES = 100_000
 /** An entry with its amounts in ByteChips. */
 export type EntryView = Pick<Entry, 'seq' | 'at' | 'key' | 'transfers'>
 
-/** The ledger. Amounts are ByteChips in decimal text. */
+/** Ledger queries and commands. Amounts are decimal strings in ByteChips. */
 export class LedgerAccess {
   readonly #io: CoordinatorIo
 
@@ -55,9 +55,9 @@ export class LedgerAccess {
   }
 
   /**
-   * Adds new money to a purse that jobs are paid from. Returns what is in it then.
-   * @param options.user whose purse; default: the coordinator's owner
-   * @param options.key a request that is sent again with the same one adds nothing
+   * Issues funds to a user's account and returns the new balance.
+   * @param options.user default: the coordinator's owner
+   * @param options.key idempotency key
    */
   async topUp(
     amount: string,
@@ -73,15 +73,15 @@ export class LedgerAccess {
   }
 
   /**
-   * Lets a user spend here what a worker earns here.
-   * @param user undefined ends it
+   * Lets a user spend a worker's earnings at this coordinator.
+   * @param user undefined unlinks the worker
    */
   async linkWorker(worker: string, user: string | undefined): Promise<{ readonly available: string }> {
     await this.#io.request({ kind: 'link-worker', worker, ...(user === undefined ? {} : { user }) })
     return { available: formatByc(user === undefined ? 0n : purseOf(this.#io.state, user)) }
   }
 
-  /** What a user's jobs have cost by month, newest first, and the most that they may. */
+  /** A user's monthly spending, newest first, and monthly limit. */
   spending(user: string): { readonly limit?: string; readonly months: Readonly<Record<string, string>> } {
     const { limit, months } = spendingOf(this.#io.state, user)
     return {
@@ -90,7 +90,7 @@ export class LedgerAccess {
     }
   }
 
-  /** Says how much a user's jobs may cost in a month; without an amount, whatever the purse has. */
+  /** Sets a user's monthly limit; undefined removes it. */
   async limitUser(user: string, amount: string | undefined): Promise<void> {
     const limit = amount === undefined ? {} : { limit: parseByc(amount) }
     await this.#io.request({ kind: 'limit-user', user, ...limit })
@@ -132,7 +132,7 @@ export class LedgerAccess {
     return entries
   }
 
-  /** Records the payments that this ledger has lost and the workers' receipts prove. Returns those receipts. */
+  /** Recovers lost payments from the workers' receipts, and returns those receipts. */
   async adoptReceipts() {
     const adopted = [...this.#io.state.ahead.entries()].map(([worker, { receipt, hash }]) => ({
       worker,
@@ -144,7 +144,7 @@ export class LedgerAccess {
     return adopted
   }
 
-  /** Signs the balances as they are now. */
+  /** Signs the current balances. */
   async takeCheckpoint(): Promise<Checkpoint | undefined> {
     await this.#io.request({ kind: 'checkpoint' })
     return this.#io.state.ledger.checkpoint
@@ -178,7 +178,7 @@ export class LedgerAccess {
     })
   }
 
-  /** Goes back from the balances in memory by the entries after the checkpoint. */
+  /** Reconstructs a checkpoint's balances by undoing the later entries. */
   async #balancesLine(checkpoint: Checkpoint): Promise<string> {
     const now = this.#io.state.ledger.snapshot()
     await this.#io.flushed()
@@ -188,7 +188,7 @@ export class LedgerAccess {
       if (since.length >= count) break
       since.push(JSON.parse(text) as Entry)
     }
-    // a new checkpoint lets older entries leave the store
+    // a newer checkpoint may have pruned them
     if (since.length < count)
       throw new NightshiftError('NS_E_ABORTED', 'the ledger changes faster than it can be read', {
         remedy: 'try again'

@@ -4,7 +4,7 @@ import type { WorkerOffer } from '../../protocol/commands.ts'
 /** A slot's queue holds about this much work, so that it does not wait for the coordinator. */
 const PREFETCH_MS = 400
 const MAX_PREFETCH_PER_SLOT = 128
-/** For so long, a machine that is still fetching the snapshot keeps its share of a fixed number of slots. */
+/** How long a machine that is still fetching the snapshot keeps its share of a fixed slot count. */
 const PREPARATION_MS = 5000
 
 export interface CommandTask {

@@ -29,15 +29,13 @@ interface AssembleContext {
   readonly warn: Warn
 }
 
-/**
- * Fans the decided results in, and stores the job's output with its list. Failed chunks of a partial job have no files.
- */
+/** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
   const { id, user, spec } = job.record
   const results = resultSet(io, job)
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
   const { bytes, listBytes } = await sizeOf(results, signal)
-  // the others list no results, or do so in a process of their own
+  // other assemblers keep no result list, or keep it in a subprocess
   const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
   const leave = listsHere && listBytes > SHORT_LIST_BYTES ? await takeTurn(io, `list ${user}`, 1, signal) : undefined
   const outputs = new OutputCollector(io, id, signal)
@@ -47,7 +45,7 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
     if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, context)
     else await assembleInSandbox(io, job, engine, results, outputs, context)
     const files = outputs.files()
-    // its user may be fetching results that are files of the output too
+    // the user may be downloading results that are also output files
     await noteShown(io, job.record, 'kept', files)
     await io.blobs.sync()
     await writeOutputs(io, id, files, signal)
@@ -66,7 +64,7 @@ function withRetryHint(error: unknown, jobId: string): unknown {
   return new NightshiftError(error.code, error.message, { remedy: `${error.remedy}; ${hint}` })
 }
 
-/** Jobs of one user with a longer list of result files take turns: each may need half a GiB for the names. */
+/** A user's jobs with longer result lists assemble one at a time: the names can take 512 MiB per job. */
 const SHORT_LIST_BYTES = 1024 * 1024
 
 async function sizeOf(results: ResultSet, signal: AbortSignal): Promise<{ bytes: number; listBytes: number }> {
@@ -145,10 +143,10 @@ async function assembleInSandbox(
   })
 }
 
-/** The file that lists the results has each name three times, and is in memory. */
+/** The results index is built in memory and contains each name three times. */
 const MOST_INDEX_BYTES = 256 * 1024 * 1024
 
-/** The results as an engine in a sandbox sees them, and the file that lists them. */
+/** The results directory and its index file, for a sandboxed engine. */
 async function resultFolder(
   io: CoordinatorIo,
   results: ResultSet
@@ -163,7 +161,7 @@ async function resultFolder(
   }
 }
 
-/** What a program reads beside the results: where the partitioner has cut, and the job's input if it wants that. */
+/** Extra inputs of a program engine: the partitioner's cut points and, if requested, the job's source. */
 async function toldToProgram(
   io: CoordinatorIo,
   { record: { id, spec } }: Job,
@@ -177,10 +175,10 @@ async function toldToProgram(
   }
 }
 
-/** Longest list of output files: it is in memory while it is made, and while somebody reads it. */
+/** Bounds the output list, which is held in memory while it is built or read. */
 const MOST_LIST_CHARS = 64 * 1024 * 1024
 
-/** Output files as they are written, each path once. */
+/** Collects output files and rejects duplicate paths. */
 export class OutputCollector implements OutputSink {
   readonly #kept: StepContent
   readonly #signal: AbortSignal
@@ -200,10 +198,10 @@ export class OutputCollector implements OutputSink {
       throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
     const { size, sha256 } = await this.#kept.put(data, { signal: this.#signal })
     const file: FileRef = { path: checked, size, sha256 }
-    // the mirror of the database has the record as a text within a text
+    // the database mirror stores the record double-encoded
     this.#chars += JSON.stringify(JSON.stringify(file)).length
     if (this.#chars > this.#mostChars)
-      throw new NightshiftError('NS_E_TOO_LARGE', `the names of ${this.#files.size} output files are too long a list`, {
+      throw new NightshiftError('NS_E_TOO_LARGE', `the list of ${this.#files.size} output files is too long`, {
         remedy: 'run the job again with an assembler that makes fewer files, such as "zip"'
       })
     this.#files.set(checked, file)
@@ -213,7 +211,7 @@ export class OutputCollector implements OutputSink {
     this.#kept.close()
   }
 
-  /** @throws NS_E_TOO_LARGE for too many folders */
+  /** @throws NS_E_TOO_LARGE for too many directories */
   files(): readonly FileRef[] {
     const folders = countFolders([...this.#files.keys()])
     if (folders > LIMITS.folders)

@@ -14,15 +14,15 @@ import { memoryOf } from '../../util/json-memory.ts'
 import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './image-credentials.ts'
 
-/** A block whose files were uploaded before. */
+/** A block whose files are already uploaded. */
 export interface PushedBlock extends Omit<Block, 'hash'> {
-  /** whether its tag points to it from now on, so that jobs can name it */
+  /** tag it, so that jobs can reference it by name */
   readonly register: boolean
-  /** lets its tag point to it although it points to other code */
+  /** move the tag if it points to another block */
   readonly replace?: boolean
-  /** for its private image; stored apart from the block, and never handed out */
+  /** for its private image; stored separately and never returned */
   readonly credentials?: Credentials
-  /** who pushes it, where that is not the owner of the coordinator */
+  /** the pushing user, unless it is the coordinator's owner */
   readonly by?: string | undefined
 }
 
@@ -39,12 +39,12 @@ export class BlockRegistry {
   readonly #blobs: BlobStore
   readonly #credentials: ImageCredentials
   readonly #reserve: DiskReserve
-  /** by tag, read once: after each change, a request would have its own copy of those of all users in memory */
+  /** shared cache by tag; otherwise each request would load its own copy of all users' blocks */
   #registered: Promise<Map<string, RegisteredBlock>> | undefined
-  /** no block may go while it gets a tag: one tag without its block would make every list fail */
+  /** prevents deleting a block while it is being tagged: a dangling tag would break every listing */
   readonly #oneByOne = pLimit(1)
 
-  /** @param reserve what blocks may not take of the disk of the store */
+  /** @param reserve disk space that blocks must leave free */
   constructor(store: Store, blobs: BlobStore, credentials: ImageCredentials, reserve: DiskReserve) {
     this.#store = store
     this.#blobs = blobs
@@ -53,16 +53,16 @@ export class BlockRegistry {
   }
 
   /**
-   * Checks and stores a block.
-   * @param requireRight is asked once the schema is checked, which waits for all that were sent before
-   * @throws NS_E_BLOB_MISSING naming the first file that was not uploaded, NS_E_MANIFEST_INVALID, NS_E_TOO_LARGE, and
-   * NS_E_BLOCK_EXISTS when its tag means another block
+   * Validates and stores a block.
+   * @param requireRight rechecks authorization after schema validation, which can queue
+   * @throws NS_E_BLOB_MISSING for the first file not uploaded, NS_E_MANIFEST_INVALID, NS_E_TOO_LARGE, or
+   * NS_E_BLOCK_EXISTS if the tag points to another block
    */
   async push(pushed: PushedBlock, requireRight?: () => void): Promise<{ readonly hash: string; readonly tag: string }> {
     const { files, paramsSchema, register } = pushed
     const { manifest, credentials = pushed.credentials } = withoutCredentials(pushed.manifest)
     for (const file of files) checkRelativePath(file.path)
-    // no worker would take it, and the coordinator's own sandboxes would have to place it
+    // workers would reject it, and the coordinator's own sandboxes would have to stage it
     const problem = fileListProblem(files, { outputFiles: BUNDLE_LIMITS.files, outputBytes: BUNDLE_LIMITS.bytes })
     if (problem !== undefined)
       throw new NightshiftError('NS_E_BLOCK_INVALID', `${manifest.name} ${problem}`, {
@@ -80,7 +80,7 @@ export class BlockRegistry {
     for (const file of files)
       if ((await this.#blobs.size(file.sha256)) !== file.size) throw blockFileNotUploaded(file.path)
     const parts = { manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }
-    // each job, and each request for one, has a copy of its own in memory
+    // every job and job request holds its own copy in memory
     const size = memoryOf(parts)
     if (size > LIMITS.specBytes)
       throw new NightshiftError(
@@ -103,9 +103,9 @@ export class BlockRegistry {
   }
 
   /**
-   * Lets a tag point to a block that was pushed.
-   * @param notes written with it: both are there after a crash, or neither
-   * @throws NS_E_BLOCK_EXISTS when the tag means another block, NS_E_BLOCK_UNKNOWN when the block was forgotten since
+   * Points a tag at a pushed block.
+   * @param notes written atomically with the tag
+   * @throws NS_E_BLOCK_EXISTS if the tag points to another block, NS_E_BLOCK_UNKNOWN if the block has been deleted
    */
   async register(
     { hash, tag }: { readonly hash: string; readonly tag: string },
@@ -120,8 +120,8 @@ export class BlockRegistry {
   }
 
   /**
-   * Forgets a block, unless a tag points to it.
-   * @param notes written with that
+   * Deletes a block unless it is tagged.
+   * @param notes written atomically with the deletion
    */
   async forget(hash: string, notes: readonly Write[]): Promise<void> {
     await this.#oneByOne(async () => {
@@ -139,7 +139,7 @@ export class BlockRegistry {
     return resolve(name, await this.list()).block
   }
 
-  /** Whether the owner has pushed a block. One that was forgotten meanwhile is nobody's. */
+  /** Whether the owner pushed the block. False if it has been deleted. */
   async isOfOwner(hash: string): Promise<boolean> {
     return await this.#oneByOne(
       async () =>
@@ -184,21 +184,21 @@ export class BlockRegistry {
     return all.find(entry => entry.tag === tag) as RegisteredBlock
   }
 
-  /** Allows jobs to use a registered block, or no longer allows it. */
+  /** Enables or disables a registered block for new jobs. */
   async setActive(name: string, active: boolean): Promise<RegisteredBlock> {
     const changed = { ...(await this.get(name)), active }
     await this.#save(changed)
     return changed
   }
 
-  /** Forgets a tag. Jobs that have begun keep their block. */
+  /** Removes a tag. Started jobs keep their block. */
   async remove(tag: string, notes: readonly Write[] = []): Promise<void> {
     const all = await this.#byTag()
     await this.#store.batch([TAGS.delete(tag), ...notes])
     all.delete(tag)
   }
 
-  /** Other code under the same version would change what later jobs of the same command run. */
+  /** Reusing a version for different code would silently change what the same command runs. */
   async #checkFree(tag: string, hash: string): Promise<void> {
     const there = await TAGS.get(this.#store, tag)
     if (there === undefined || there.hash === hash) return

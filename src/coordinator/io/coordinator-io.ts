@@ -17,59 +17,59 @@ import type { StepProgress } from './step-progress.ts'
 
 export interface OpenPlace {
   readonly store: RemoteStore
-  /** for people */
+  /** display name */
   readonly name: string
 }
 
-/** How a coordinator reaches disk, network and sandboxes. Only this folder and `access/` use it. */
+/** The coordinator's access to disk, network and sandboxes. Used only by `io/` and `access/`. */
 export interface CoordinatorIo {
-  /** to be read; only a turn changes it */
+  /** read-only outside a turn */
   readonly state: CoordinatorState
   readonly store: Store
-  /** what long records may not take of the disk of the store */
+  /** disk space that large records must leave free */
   readonly reserve: DiskReserve
-  /** journal entries that have left the store */
+  /** journal entries pruned from the store */
   readonly archive: JournalArchive
   readonly blobs: BorrowingStore
   readonly locks: JobContentLocks
   readonly transport: Transport
-  /** what this coordinator can run itself, by platform */
+  /** local executors, by platform */
   readonly executors: ReadonlyMap<string, Executor>
   readonly caches?: Pick<UserCaches, 'forTask'>
   /** executors without a sandbox serve only the owner's jobs */
   readonly unsandboxedForOwner?: boolean
-  /** most that a block may use here, whatever it asks for */
+  /** memory cap for any block run here */
   readonly memoryMiB: number
   readonly images: ImageLibrary
   readonly blocks: BlockRegistry
   readonly credentials: ImageCredentials
-  /** opens a place where a job's input or output is, with what its user stored to get in */
+  /** opens a job's data source or destination with its user's stored credentials */
   readonly openPlace: (
     job: { readonly id: string; readonly user: string },
     location: DataLocation
   ) => Promise<OpenPlace>
-  /** what a user stored under these ids, as variables for a block */
+  /** resolves a user's secrets to environment variables */
   readonly secrets: (user: string, ids: readonly string[]) => Promise<Variables>
-  /** hashes of blocks that jobs to come name, which only the service knows; undefined until it is there */
+  /** hashes of blocks that future jobs reference; undefined until the service has started */
   readonly blocksNamed: () => Promise<ReadonlySet<string>> | undefined
-  /** whether a user may have any content by its hash, as administrators may; see user-content.ts for the others */
+  /** whether a user may read any blob, as administrators may; see user-content.ts */
   readonly hasAllContent: (user: string) => boolean
   readonly logs: JobLogs
-  /** told when anything about a job has changed */
+  /** notified of every job change */
   readonly changes: JobListeners
-  /** how far partitioning and assembling are */
+  /** progress of partitioning and assembly */
   readonly steps: StepProgress
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** hands an event to the event loop */
+  /** enqueues an event */
   readonly post: (event: CoordinatorEvent) => void
-  /** hands over a command; resolves when its decision is on disk, and rejects when it is refused */
+  /** enqueues a command; resolves once it is durable, and rejects if it is refused */
   readonly request: (event: CoordinatorEvent) => Promise<void>
   /** resolves when every decision so far is on disk */
   readonly flushed: () => Promise<void>
-  /** resolves when every event that was posted so far is decided, and that is on disk */
+  /** resolves once all events posted so far are processed and durable */
   readonly caughtUp: () => Promise<void>
-  /** whether the disk is full now; the state learns that in a turn, and the last one may wait for space */
+  /** live value; the copy in the state needs a turn, which a full disk can block */
   isFull?: boolean
 }

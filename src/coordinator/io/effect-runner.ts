@@ -22,10 +22,7 @@ import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 import { limiterOf } from './user-turns.ts'
 
-/**
- * Steps that the jobs of one user have at a time: each has some of their data in memory, as long as it waits for a slow
- * server or a sandbox. Those of other kinds go on meanwhile.
- */
+/** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const AT_ONCE = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
 
 type Step = (job: Job, signal: AbortSignal) => Promise<void>
@@ -34,38 +31,38 @@ function fetchKey({ jobId, chunk, value }: Extract<CoordinatorEffect, { readonly
   return `${jobId}/${chunk}/${value}`
 }
 
-/** Carries out the decisions of turns: sends messages, and runs the steps of jobs until a job ends. */
+/** Executes the output of turns: sends messages and runs job steps. */
 export class EffectRunner {
   readonly #io: CoordinatorIo
   readonly #notes: NoteLog
-  /** aborts the steps of a job that run */
+  /** aborts a job's running steps */
   readonly #steps = new Map<string, AbortController>()
-  /** fetches of result files that run, and what they are for */
+  /** running result fetches and their keys */
   readonly #fetches = new Map<AbortController, string>()
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
-  /** jobs whose content is still to be removed, by id: one that is removed meanwhile must not stay in memory */
+  /** jobs awaiting content cleanup; ids only, so that removed jobs can be freed */
   readonly #ended: string[] = []
   readonly #removing = pLimit(1)
-  /** one after the other: they change the same lists, each of which may take much memory */
+  /** serialized, as passes modify the same, possibly large, lists */
   readonly #tidying = pLimit(1)
   #tidyWaits = false
 
   constructor(io: CoordinatorIo) {
     this.#io = io
     this.#notes = new NoteLog(io.log)
-    // each receipt that waits listens
+    // each queued receipt adds a listener
     expectManyListeners(this.#closing.signal)
   }
 
-  /** To be called when the writes of the turn are on disk. */
+  /** Call once the turn's writes are durable. */
   async run(turn: Turn): Promise<void> {
     await Promise.all(turn.sends.map(async ({ message }) => await this.#inlineInput(message)))
     for (const { peer, message } of turn.sends) this.#io.transport.send(peer, message)
     for (const effect of turn.effects) this.#runEffect(effect)
   }
 
-  /** Stops every step; jobs go on at the next start. */
+  /** Aborts all steps. Jobs resume at the next start. */
   async close(): Promise<void> {
     const reason = new NightshiftError('NS_E_ABORTED', 'the coordinator is shutting down')
     this.#closing.abort(reason)
@@ -73,7 +70,7 @@ export class EffectRunner {
     await Promise.allSettled(this.#work)
   }
 
-  /** A small chunk travels inside its lease, so that the worker need not fetch it. */
+  /** Inlines a small chunk in its lease to save a fetch. */
   async #inlineInput(message: Message): Promise<void> {
     const input = message.lease?.input
     if (input === undefined || input.size > LIMITS.inlineBytes || input.size === 0) return
@@ -198,7 +195,7 @@ export class EffectRunner {
       const { user, spec } = job.record
       const place = kind === 'partition' || kind === 'assemble' ? placeOfEngine(kind, spec) : ''
       const name = `${user} ${kind} ${place}`
-      // a job that ends leaves the line at once: there it would stay in memory after its removal
+      // abortable, so that the queue does not retain a removed job
       const release = await limiterOf(this, AT_ONCE[kind]).acquire({ scope: name, signal })
       if (release === undefined) return
       try {
@@ -240,10 +237,7 @@ export class EffectRunner {
     if (this.#ended.length === 1) this.#removeContent()
   }
 
-  /**
-   * One pass after the other, for all jobs that have ended until it begins: each has to know all content that is in
-   * use, which may be that of millions of files.
-   */
+  /** Passes are serialized and cover all jobs ended so far, since each must mark possibly millions of live files. */
   #removeContent(): void {
     this.#cleanUp(this.#removing, async signal => {
       const jobs = this.#ended.splice(0).flatMap(id => this.#io.state.jobs.get(id) ?? [])
@@ -251,7 +245,7 @@ export class EffectRunner {
     })
   }
 
-  /** A receipt that could not be made stays due, and is made at the next start. */
+  /** A failed receipt stays due and is retried at the next start. */
   #makeReceipt(jobId: string): void {
     this.#track(storeReceipt(this.#io, jobId, this.#closing.signal), error => {
       if (!this.#closing.signal.aborted)
@@ -259,7 +253,7 @@ export class EffectRunner {
     })
   }
 
-  /** A pass that waits does for all that is left until it begins. */
+  /** Requests coalesce into one queued pass. */
   #tidy(): void {
     if (this.#tidyWaits) return
     this.#tidyWaits = true
@@ -275,9 +269,9 @@ export class EffectRunner {
       if (!signal.aborted) await work(signal)
     })
     this.#track(done, error => {
-      // the loop ends before the steps do; the next start takes this up
+      // the event loop stops before the steps; the next start resumes this
       if (signal.aborted || asNightshiftError(error).code === 'NS_E_ABORTED') return
-      this.#io.log.error({ err: error }, 'what nothing needs any more could not be deleted')
+      this.#io.log.error({ err: error }, 'garbage collection failed')
     })
   }
 

@@ -3,12 +3,12 @@ import { replaceFile } from '../../fs/replace-file.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
 
-/** Logins that one user but the owner has here; the oldest go. All are read for each job with a private image. */
+/** Logins per member; the oldest are evicted. Every job with a private image reads all of them. */
 const MOST_LOGINS = 100
 
 /**
- * Logins for private images, by the hash of the block that needs them, and the user who gave them if that is not the
- * owner. Only the owner of the file can read it, and only registries are sent a login.
+ * Registry logins for private images, keyed by block hash and, for members, by user. The file is readable only by its
+ * owner, and logins are sent only to registries.
  */
 export class ImageCredentials {
   readonly #path: string
@@ -28,8 +28,8 @@ export class ImageCredentials {
   }
 
   /**
-   * Keeps these two fields only: a request may have megabytes beside them.
-   * @param by who gives the login; default: the owner
+   * Stores only these two fields, since a request may carry megabytes of others.
+   * @param by the user who supplied the login; default: the owner
    */
   async set(blockHash: string, { username, token }: Credentials, by?: string): Promise<void> {
     const key = by === undefined ? blockHash : `${blockHash}/${by}`

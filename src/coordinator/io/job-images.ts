@@ -7,7 +7,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
-/** The blocks of a job; built-in engines are none. */
+/** A job's blocks, excluding built-in engines. */
 export function blocksOf({
   app,
   partitioner,
@@ -16,12 +16,11 @@ export function blocksOf({
   return [app, ...[partitioner, assembler].flatMap(choice => ('block' in choice ? [choice.block] : []))]
 }
 
-/** Longest time to pull an image while a job is submitted, milliseconds. */
+/** Timeout of an image pull during submission. */
 const PULL_MS = 30 * 60_000
 
 /**
- * Brings the container images of blocks here. The job runs exactly these, even if their names point elsewhere
- * later.
+ * Pulls and pins the blocks' container images, so a tag that moves later does not affect the job.
  * @returns images by block hash
  * @throws NS_E_IMAGE, NS_E_UNREACHABLE, or NS_E_MANIFEST_INVALID for a container block without an image
  */
@@ -45,7 +44,7 @@ export async function resolveImages(
       })
     }
     const credentials = isPrivate === true ? await io.credentials.get(block.hash, user) : undefined
-    // the block's author chose the image, and can run it once it is here
+    // the block's author chose the image and can run it once it is pulled
     const isForGuest = user !== io.state.config.user || !(await io.blocks.isOfOwner(block.hash))
     images[block.hash] ??= await io.images.ensure(container, { credentials, isForGuest, signal: deadline(PULL_MS) })
   }

@@ -9,34 +9,31 @@ import { removeFile } from '../../fs/remove-tree.ts'
 export interface LogLine {
   readonly chunk: number
   readonly epoch: number
-  /** when it came, milliseconds since the epoch */
+  /** arrival time, milliseconds since the epoch */
   readonly at: number
   readonly worker: string
   readonly stream: 'stdout' | 'stderr'
   readonly text: string
 }
 
-/**
- * Output of tasks, one NDJSON file per job. Logs only help people: nothing depends on them, so they are written without
- * flushing.
- */
+/** Task output, one NDJSON file per job. Nothing depends on logs, so they are not synced. */
 export class JobLogs {
   readonly #dir: () => string
   readonly #onError: (error: unknown) => void
   readonly #mostChars: number
   readonly #reserve: DiskReserve
-  /** characters kept of each attempt, by job */
+  /** characters stored, by job and attempt */
   readonly #attemptChars = new Map<string, Map<string, number>>()
   readonly #jobChars = new Map<string, number>()
-  /** tells when new lines of a job can be read */
+  /** notified when new lines are readable */
   readonly fresh = new JobListeners()
   #pending = new Map<string, string[]>()
   #writing: Promise<void> = Promise.resolve()
   #isFailing = false
 
   /**
-   * @param onError called when lines could not be written, once until some can be; the job goes on without them
-   * @param reserve what logs may not take of the disk: workers say what is in them
+   * @param onError called once per series of write failures; the job continues
+   * @param reserve disk space that logs must leave free, since workers control their content
    */
   constructor(
     dir: string,
@@ -50,7 +47,7 @@ export class JobLogs {
     this.#onError = onError
   }
 
-  /** Adds output of an attempt, as far as the limits of the attempt and of its job allow. */
+  /** Appends an attempt's output, truncated to the attempt and job limits. */
   add(attempt: AttemptId, worker: string, stream: string, text: string): void {
     const allowed = this.#allowed(attempt, text)
     if (allowed === '') return
@@ -97,14 +94,14 @@ export class JobLogs {
     const lines = this.#pending.get(jobId) ?? []
     this.#pending.delete(jobId)
     await mkdir(this.#dir(), { recursive: true })
-    // the first line break ends a line that a killed coordinator left unfinished
+    // the leading newline terminates a partial line left by a crash
     const text = `\n${lines.join('\n')}\n`
     await this.#reserve.admit(text.length)
     await appendFile(this.#file(jobId), text)
     this.fresh.tell(jobId)
   }
 
-  /** The lines kept of a job from byte `start` of its file on, oldest first, each with the byte at which it ends. */
+  /** Reads a job's log from byte offset `start`. Yields each line with its end offset. */
   async *read(jobId: string, start = 0): AsyncGenerator<{ readonly line: LogLine; readonly end: number }> {
     await this.#writing
     const file = await open(this.#file(jobId)).catch((error: NodeJS.ErrnoException) => {
@@ -126,13 +123,12 @@ export class JobLogs {
     }
   }
 
-  /** Frees the counters of a job that has ended; its lines stay. */
+  /** Frees a finished job's counters. Its log stays. */
   ended(jobId: string): void {
     this.#attemptChars.delete(jobId)
     this.#jobChars.delete(jobId)
   }
 
-  /** Deletes the lines of a job. */
   async remove(jobId: string): Promise<void> {
     await this.#writing
     await removeFile(this.#file(jobId))
@@ -147,7 +143,7 @@ export class JobLogs {
   }
 }
 
-/** Undefined for an empty line, and for one that was never finished. Lines of data format 1 have no time. */
+/** Undefined for an empty or partial line. Lines in data format 1 have no timestamp. */
 function parsedLine(text: string, defaultAt: number): LogLine | undefined {
   try {
     return { at: defaultAt, ...(JSON.parse(text) as Omit<LogLine, 'at'>) }
@@ -166,13 +162,13 @@ export class JobListeners {
     for (const listener of this.#ofAll) listener(jobId)
   }
 
-  /** Calls `listener` with the id of each job that has news until the returned function is called. */
+  /** Subscribes to all jobs. Returns the unsubscribe function. */
   addForAll(listener: (jobId: string) => void): () => void {
     this.#ofAll.add(listener)
     return () => this.#ofAll.delete(listener)
   }
 
-  /** Calls `listener` whenever a job has news until the returned function is called. */
+  /** Subscribes to one job. Returns the unsubscribe function. */
   add(jobId: string, listener: () => void): () => void {
     const set = this.#byJob.get(jobId) ?? new Set()
     set.add(listener)

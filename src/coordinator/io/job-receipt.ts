@@ -29,14 +29,13 @@ import { readOutputs } from './content/output-list.ts'
 import { LEAST_USUAL } from './partition.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
-/** The job as it was accepted, with its input by number and hash only. Receipts are shown to others. */
+/** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
   readonly source: { readonly files: number; readonly bytes: number; readonly sha256: string }
-  /** of a chunk, where the parameters name no size */
+  /** default chunk size */
   readonly usualBytes?: number | undefined
 }
 
-/** What a receipt is made of: an ended job, and where its chunks are kept. */
 interface EndedJob {
   readonly record: JobRecord
   readonly store: Pick<Store, 'get' | 'range'>
@@ -44,9 +43,8 @@ interface EndedJob {
 }
 
 /**
- * The receipt of an ended job, in pieces (verification/rules/sealed-file.ts). Goes through
- * its batches and chunks twice, one at a time: first for what the statement says,
- * then for the lines. The same job gives the same bytes.
+ * Streams a finished job's receipt (verification/rules/sealed-file.ts), deterministically. Reads the batches and
+ * chunks twice: for the statement, then for the lines.
  */
 export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
   const recipe = JSON.stringify(recipeOf(job.record))
@@ -96,7 +94,7 @@ function statementOf(
     ...ranOf(taskOf(spec, record.chunkCount)),
     specHash,
     recipeHash,
-    // with its seed a failed job that is retried could be cheated: its draws would be known beforehand
+    // a failed job can be retried, and its seed would make the audit draws predictable
     ...(state === 'FAILED' ? {} : { seed }),
     seedHash: createHash('sha256').update(seed).digest('hex'),
     confidence: { asked: spec.config.confidence, ...(achieved === undefined ? {} : { achieved }) },
@@ -111,13 +109,13 @@ function statementOf(
   }
 }
 
-/** What was done to make sure, and what came of it. */
+/** Verification counters. */
 function evidenceOf({ disputes, referenceRuns, strikes, checks }: JobRecord) {
   const { batches, audits, revoked, comparisons, disagreements } = checks
   return { disputes, referenceRuns, strikes, checks: { batches, audits, revoked, comparisons, disagreements } }
 }
 
-/** By what number workers, by peer, and batches, by id, are referred to: in the order they appear in. */
+/** Indexes of workers and batches, in order of first appearance. */
 interface Numbers {
   readonly workers: Map<string, number>
   readonly batches: Map<string, number>
@@ -221,7 +219,7 @@ const RecipeBlock = Type.Object({
   files: Type.Array(FileRefSchema),
   hash: Type.String()
 })
-/** What a second run hands to a sandbox of this machine. Anybody can sign a receipt. */
+/** Validates what a rerun passes to a local sandbox. Anyone can sign a receipt, so it is untrusted. */
 const checkRecipe = schemaCheck(
   Type.Object({
     app: RecipeBlock,
@@ -232,10 +230,10 @@ const checkRecipe = schemaCheck(
   })
 )
 
-/** What a recipe's text says the tasks of its job ran, app by app. Throws when it is no recipe. */
+/** Parses a recipe into the apps that the job ran. Throws if it is invalid. */
 export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[] {
   const recipe = JSON.parse(text) as JobRecipe
-  if (checkRecipe(recipe) !== undefined) throw new Error('it is no recipe of a job')
+  if (checkRecipe(recipe) !== undefined) throw new Error('invalid job recipe')
   return Array.from({ length: (recipe.earlier?.length ?? 0) + 1 }, (_, place) => {
     const spec = specOfApp(recipe, place)
     const task = taskOf(spec, chunks)
@@ -248,23 +246,22 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
   })
 }
 
-/** Pieces of this size are written at a time, characters. */
 const PIECE_CHARS = 64 * 1024
 
-/** Receipts of one user that are made at a time. Any number of jobs may end together, or be due at a start. */
+/** Concurrent receipts per user. Any number of jobs may end together or be due at startup. */
 const RECEIPTS_OF_USER = 4
 
-/** Makes the receipt of an ended job and stores it, synced; the core learns of it by an event. */
+/** Builds and durably stores a finished job's receipt, then posts `receipt-made`. */
 export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortSignal): Promise<void> {
-  // the job itself does not wait: it would stay in memory after its removal
+  // hold no reference to the job while queued, so that it can be freed if removed
   const { user, outputs = 0, endedAt } = io.state.jobs.get(id)?.record ?? {}
   if (user === undefined) return
-  // the list is in memory several times
+  // the output list is held in memory several times
   const [name, most] = outputs > FEW_OUTPUTS ? ['long receipt', 1] : ['receipt', RECEIPTS_OF_USER]
   const leave = await takeTurn(io, `${name} ${user}`, most, signal)
   try {
     const record = io.state.jobs.get(id)?.record
-    // the job may be retried meanwhile: this receipt is of the end it has now
+    // the job may be retried meanwhile, so snapshot this run's record
     if (record !== undefined && record.endedAt === endedAt) await writeReceipt(io, { ...record }, signal)
   } finally {
     leave()
@@ -274,7 +271,7 @@ export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortS
 async function writeReceipt(io: CoordinatorIo, record: JobRecord, signal: AbortSignal): Promise<void> {
   const { state, store, blobs, locks, post } = io
   const { id, endedAt = 0 } = record
-  // not a lock of its job: those end just now
+  // a separate lock owner, as the job's locks are being released
   const owner = `receipt ${id} ${endedAt}`
   try {
     const lock = async (sha256: string): Promise<void> => await locks.lock(sha256, owner)

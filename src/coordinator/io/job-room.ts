@@ -4,30 +4,30 @@ import { HEAP_BYTES } from '../../util/heap.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 
-/** Input files and chunks in all jobs of one user but the owner. They are in memory until a job is done. */
+/** Limit on input files and chunks across a member's jobs. They stay in memory until the job is done. */
 const MOST = LIMITS.memberFilesAndChunks
 
-/** What one of them takes, bytes. */
+/** Memory per file or chunk. */
 const PART_BYTES = 300
 
-/** Memory for the files and chunks of all users but the owner, and as much again for the rest of their jobs, bytes. */
+/** Memory for all members' files and chunks. The rest of their job data gets the same amount again. */
 export const SHARED_BYTES = HEAP_BYTES * LIMITS.memberHeapShare
-/** What each may have whatever the others take, so that small jobs always run. */
+/** Guaranteed per user, so that small jobs always run. */
 const LEAST_BYTES = 4 * 1024 * 1024
 
 /**
- * A few users who are each within their own limits would fill the memory, and again at each start. So one may have half
- * of what the others have left.
+ * Limits a user to half the memory that the others leave free. A few users within their own quotas could otherwise
+ * exhaust memory, again at every restart.
  * @throws NS_E_TOO_LARGE
  */
 export function requireShare(ownBytes: number, othersBytes: number, sharedBytes: number): void {
   if (ownBytes <= Math.max(LEAST_BYTES, (sharedBytes - othersBytes) / 2)) return
-  throw new NightshiftError('NS_E_TOO_LARGE', 'the coordinator has no memory left for so much of one user', {
+  throw new NightshiftError('NS_E_TOO_LARGE', 'the coordinator has no memory left for this user', {
     remedy: 'delete jobs, or ask an administrator to delete those of others or to give the coordinator more memory'
   })
 }
 
-/** Characters of a path that take as much as a file with a short one. */
+/** Path characters that use as much memory as one short-path entry. */
 const CHARS_OF_ONE = 128
 
 interface File {
@@ -35,7 +35,7 @@ interface File {
 }
 const counted = new WeakMap<readonly File[], number>()
 
-/** How many files with short paths take as much memory as these. */
+/** Memory use of a file list, in short-path entries. */
 export function partsIn(files: readonly File[]): number {
   const parts = counted.get(files) ?? files.reduce((sum, { path }) => sum + Math.ceil(path.length / CHARS_OF_ONE), 0)
   counted.set(files, parts)
@@ -43,9 +43,9 @@ export function partsIn(files: readonly File[]): number {
 }
 
 /**
- * To be called while a job gets its input files, or its chunks.
- * @param parts how many it has so far
- * @throws NS_E_TOO_LARGE when that is more than its user may have besides the other jobs
+ * Call as a job gains input files or chunks.
+ * @param parts its count so far
+ * @throws NS_E_TOO_LARGE if the user's jobs together exceed the quota
  */
 export function requireRoom(
   { jobs, config }: CoordinatorState,

@@ -10,13 +10,10 @@ import type { CoordinatorEvent } from '../events.ts'
 import { postedTo, promised } from '../../billing/coordinator/receipts.ts'
 import type { CoordinatorState } from '../state.ts'
 
-/** Entries followed, or archived, at once. */
+/** Batch sizes, in journal entries. */
 const FOLLOWED = 500
 const ARCHIVED = 5000
-/**
- * How often what is decided may be looked for on the disk before the check is left to the next time, and how long to
- * wait between, milliseconds.
- */
+/** Polling for pending writes to reach the disk. After the last try, the check is deferred to the next round. */
 const FLUSH_TRIES = 200
 const LOOK_MS = 25
 
@@ -24,29 +21,29 @@ interface Keeping {
   readonly state: CoordinatorState
   readonly store: Store
   readonly archive: JournalArchive
-  /** hands an event to the core; resolves when what it decided is on disk */
+  /** enqueues an event; resolves once its outcome is durable */
   readonly request: (event: CoordinatorEvent) => Promise<void>
-  /** lets others run, for so many milliseconds at least */
+  /** yields for at least `ms` */
   readonly pause: (ms: number) => Promise<void>
 }
 
 /**
- * Compares the journal on disk with the ledger in memory while the coordinator runs, then moves old entries from the
- * database into the archive. Only entries that were compared leave the database.
+ * Checks the on-disk journal against the in-memory ledger in the background, then archives old entries. Only checked
+ * entries leave the database.
  */
 export class LedgerKeeper {
   readonly #keeping: Keeping
   readonly #watch: LedgerWatch
 
-  /** To be made from a state that was just loaded, which is verified. */
+  /** Requires a freshly loaded, and therefore verified, state. */
   constructor(keeping: Keeping) {
     this.#keeping = keeping
     this.#watch = new LedgerWatch(keeping.state.ledger.snapshot())
   }
 
   /**
-   * One round, for one caller at a time.
-   * @throws NS_E_LEDGER when the ledger is not what it promises: nothing more may be decided with it
+   * Runs one round. Not reentrant.
+   * @throws NS_E_LEDGER if an invariant is violated; the ledger must not be used any further
    */
   async round(signal: AbortSignal): Promise<void> {
     await this.#check(signal)
@@ -60,7 +57,7 @@ export class LedgerKeeper {
       if (signal.aborted) return
     }
     const ledger = state.ledger.snapshot()
-    // what is decided may be on its way to the disk
+    // recent entries may not be on disk yet
     for (let i = 0; i < FLUSH_TRIES && this.#watch.seq < ledger.head.seq; i++) {
       if (i > 0) await pause(LOOK_MS)
       if (signal.aborted) return
@@ -82,7 +79,7 @@ export class LedgerKeeper {
     }
   }
 
-  /** True when a piece was archived: there may be more. */
+  /** Returns true if a batch was archived, so more may remain. */
   async #archivePiece(): Promise<boolean> {
     const {
       state: { ledger },
@@ -114,11 +111,9 @@ const PEER = peerAccount('')
 const PIECE = 500
 
 /**
- * What jobs and channels promise of the ledger, between two turns: the escrow of
- * an ended job is empty, receipts and what they are still to cover are exactly
- * what was posted, and each channel's receipts follow each other. Each of these is
- * true by itself, so it yields often, and turns may come in between.
- * @throws NS_E_LEDGER naming the first that is not so
+ * Checks between turns that finished jobs have empty escrow, that issued and owed receipts equal the posted amounts,
+ * and that each channel's receipts form a chain. The checks are independent, so turns may run at any yield.
+ * @throws NS_E_LEDGER on the first violation
  */
 function* checkPromises(state: CoordinatorState): Generator<undefined, void> {
   let steps = 0
@@ -163,7 +158,7 @@ function* checkPromises(state: CoordinatorState): Generator<undefined, void> {
 }
 
 function broken(what: string): NightshiftError {
-  return new NightshiftError('NS_E_LEDGER', `the ledger is not what it promises: ${what}`, {
-    remedy: 'keep the data folder and see "nightshift ledger verify"'
+  return new NightshiftError('NS_E_LEDGER', `ledger invariant violated: ${what}`, {
+    remedy: 'keep the data directory and see "nightshift ledger verify"'
   })
 }

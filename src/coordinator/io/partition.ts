@@ -67,25 +67,25 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   }
 }
 
-/** How many chunks a job has, and how that is known. */
+/** A counted or assumed number of chunks. */
 export interface ChunkCount {
   readonly count: number
-  /** of the average chunk */
+  /** mean chunk size */
   readonly inputBytes: number
-  /** false: assumed, for the reason given */
+  /** if false, `why` explains the assumption */
   readonly exact: boolean
   readonly why?: string
-  /** time that it took to cut the input and count */
+  /** time spent partitioning and counting */
   readonly tookMs?: number
 }
 
-/** Plans of one user whose input is cut at a time: hundreds may be asked for, and each has a long line in memory. */
+/** Concurrent plans per user. Hundreds may be requested, and each can buffer a long input line. */
 const PLANS_OF_USER = 2
 
 /**
- * Counts the chunks of a job that is only planned. A built-in partitioner runs for that, and its chunks are dropped; a
- * block is not run before it is paid for.
- * @param assumed how many chunks such a block makes
+ * Counts the chunks for a plan. Runs a built-in partitioner and discards its output; a custom one is not run without
+ * payment.
+ * @param assumed chunk count for a custom partitioner
  */
 export async function countChunks(
   io: CoordinatorIo,
@@ -99,8 +99,8 @@ export async function countChunks(
     const why =
       assumed === undefined
         ? 'its partitioner is a block, which is not run for a plan: ' +
-          'figures are for one chunk; say how many with --chunks'
-        : 'as said with --chunks: its partitioner is a block, which is not run for a plan'
+          'estimates are for one chunk; set the count with --chunks'
+        : 'set by --chunks: its partitioner is a block, which is not run for a plan'
     return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
   }
   let [count, size] = [0, 0]
@@ -191,10 +191,10 @@ async function* storedChunks(
   }
 }
 
-/** What the record of a chunk takes of the disk, with its copies. For other chunks their content counts it. */
+/** Disk usage of a chunk record and its copies. Other chunks account for it when their content is stored. */
 const CHUNK_RECORD_BYTES = 1024
 
-/** Input files that are chunks as they are. */
+/** Uses each input file as one chunk. */
 async function* wholeFiles(
   io: CoordinatorIo,
   content: StepContent,
@@ -202,7 +202,7 @@ async function* wholeFiles(
 ): AsyncGenerator<BlobRef> {
   for (const { path, sha256, size } of files) {
     if (!(await content.has(sha256)))
-      throw new NightshiftError('NS_E_BLOB_MISSING', `the input file ${path} is not here any more`)
+      throw new NightshiftError('NS_E_BLOB_MISSING', `the input file ${path} is no longer stored`)
     await io.reserve.admit(CHUNK_RECORD_BYTES)
     await io.blobs.copy(sha256)
     yield { sha256, size }
@@ -228,17 +228,17 @@ async function* builtinChunks(
   const breaks = new Breaks()
   const partition = partitionerApart(engine, processLimits(io, user))
   for await (const chunk of partition(counted, spec.params.partitioner, options)) {
-    // a million small ones may wait for no disk
+    // yield explicitly, as a million small chunks may never block on I/O
     await breaks.take()
     options.signal.throwIfAborted()
     yield chunk
   }
 }
 
-/** Sizes of chunks where the submitter names none, bytes. */
+/** Bounds of the default chunk size. */
 export const LEAST_USUAL = 1024 ** 2
 const MOST_USUAL = 64 * 1024 ** 2
-/** So many chunks for each that can run at the same time: they end at about the same time then. */
+/** Enough chunks for all slots to finish at about the same time. */
 const CHUNKS_PER_SLOT = 8
 
 function usualBytesOf({ state }: CoordinatorIo, { source }: JobSpec): number {
@@ -248,7 +248,7 @@ function usualBytesOf({ state }: CoordinatorIo, { source }: JobSpec): number {
   return Math.min(MOST_USUAL, Math.max(LEAST_USUAL, share))
 }
 
-/** Stores small chunks many at a time: waiting for each would take most of the time. */
+/** Stores small chunks concurrently, since per-write latency would dominate. */
 async function* store(
   content: StepContent,
   chunks: AsyncIterable<ChunkData>,
@@ -259,7 +259,7 @@ async function* store(
     const start = await head(chunk, LIMITS.inlineBytes)
     if ('whole' in start) {
       const stored = content.put(start.whole, { signal })
-      // it is waited for later, and a failure without a listener until then would end the process
+      // awaited later; an unhandled rejection until then would kill the process
       stored.catch(() => undefined)
       window.push(stored)
     } else window.push(Promise.resolve(await content.put(start.rest, { signal })))
@@ -271,7 +271,7 @@ async function* store(
   yield* await Promise.all(window)
 }
 
-/** Reads content of at most `most` bytes whole, and gives an iterable over longer content. */
+/** Buffers content of up to `most` bytes, and streams anything longer. */
 async function head(
   data: AsyncIterable<Uint8Array>,
   most: number
@@ -294,7 +294,7 @@ async function head(
   }
 }
 
-/** The file with the places of cuts, which a program writes beside its chunks. */
+/** Cut points, which a program engine writes next to its chunks. */
 const CUTS_FILE = 'cuts.json'
 const MOST_CUTS_BYTES = 16 * 1024 * 1024
 
@@ -314,7 +314,7 @@ async function partitionInSandbox(
   return chunkFiles(made).map(({ sha256, size }) => ({ sha256, size }))
 }
 
-/** Runs a partitioner, and returns what one that is a program tells the assembler. */
+/** Runs a partitioner. Returns a program engine's cut points for the assembler. */
 async function cutInSandbox(
   io: CoordinatorIo,
   run: Omit<EngineRun, 'input' | 'collect'>,

@@ -16,7 +16,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
 import { type BlockRun, runBlock } from './run-block.ts'
 
-/** Runs a chunk here when the results of workers alone cannot decide it. */
+/** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
   io: CoordinatorIo,
   job: Job,
@@ -92,7 +92,7 @@ export async function runResultChecker(
           signal
         ))
       )
-        return done({ text: 'the files of a result could not be had' })
+        return done({ text: 'the result files could not be fetched' })
       folders.push(await blobInputs(files, io.blobs))
     }
     const entrypoint = resultCheckerOf(spec.app.manifest) ?? ''
@@ -108,13 +108,13 @@ export async function runResultChecker(
         onLog: (stream, text) => io.logs.add({ jobId: id, chunk: index, epoch: 0 }, entrypoint, stream, text),
         collect: async file => {
           for await (const _ of file.data) {
-            // its scratch files do not count
+            // discard scratch files
           }
         }
       })
     const opinion = await askChecker(run, folders)
     if (opinion.verdict !== undefined) return done(opinion)
-    // a check that cannot be run is tried for good, so files that keep it from running must count against their result
+    // a check that cannot run is retried indefinitely, so a result whose files prevent it from running must fail
     const empty = folders.map(() => [])
     const runsWithoutThem = (await askChecker(run, empty)).verdict !== undefined
     return done(runsWithoutThem ? { verdict: 'failed', ...(await askChecker(run, folders)) } : opinion)
@@ -131,7 +131,7 @@ async function askChecker(run: RunChecker, [first = [], second]: readonly (reado
   }
 }
 
-/** A script of the app gets the same here as on a worker. */
+/** Gives the app the same task here as on a worker. */
 async function chunkTask(
   { blobs }: CoordinatorIo,
   job: Job,
@@ -149,7 +149,7 @@ async function chunkTask(
   }
 }
 
-/** What the app is told on a chunk, here as on a worker. */
+/** The app's environment for a chunk, identical to a worker's. */
 export function chunkEnvironment(
   { id, chunkCount, seed }: JobRecord,
   chunk: number,

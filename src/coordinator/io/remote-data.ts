@@ -11,12 +11,12 @@ import { partsIn, requireRoom } from './job-room.ts'
 import { readOutputs } from './content/output-list.ts'
 import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
 
-/** Files copied at a time: many small ones wait for answers most of the time. */
+/** Concurrent transfers; small files are latency-bound. */
 const FILES_AT_ONCE = 8
-/** Jobs of one user that fetch a long list of files at a time: each has up to 100 MiB of it in memory. */
+/** Concurrent jobs per user with a long file list, each of which takes up to 100 MiB. */
 const LONG_LISTS = 2
 
-/** Copies the files at a job's data source into this coordinator. After a restart it begins again. */
+/** Downloads a job's input from its data source. Starts over after a restart. */
 export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
   const { id, spec } = job.record
   if (spec.dataSource === undefined) return []
@@ -38,7 +38,7 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
     const step = io.steps.start(id, sumOf(files))
     const fetched = await inParallel(files, signal, async (file, stop) => {
       const data = step.count(readRemoteFile(file, stop))
-      // as engines spell it
+      // normalized as engines do
       const path = checkRelativePath(file.path)
       return { path, ...(await content.put(data, { signal: stop, maxBytes: LIMITS.inputBytes })) }
     }).finally(step.end)
@@ -51,8 +51,8 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
 }
 
 /**
- * A chunk says by a path which file it is a part of. One that is looked for in another file counts as here all the
- * same, and fails the jobs of all users that have its bytes.
+ * Chunks refer to their source file by path. With duplicates, a chunk could resolve to the wrong file, still count as
+ * stored, and fail every user's jobs that share its hash.
  */
 function requireEachOnce(files: readonly { readonly path: string }[], place: string): void {
   const seen = new Set<string>()
@@ -66,18 +66,18 @@ function requireEachOnce(files: readonly { readonly path: string }[], place: str
   }
 }
 
-/** Files from this size on are sent one after the other: each is cut into parts that are held in memory, bytes. */
+/** Larger files are uploaded sequentially, as each buffers its parts in memory. */
 const LARGE_BYTES = 8 * 1024 * 1024
-/** Smaller ones are in memory whole, which counts for little up to this size. */
+/** Other files are buffered whole, which is negligible up to this size. */
 const SMALL_BYTES = 1024 * 1024
-/** Files that all jobs of one user send at a time. */
+/** Concurrent uploads per user. */
 const SENT_AT_ONCE = { large: 4, medium: 16 } as const
 
-/** Copies the output of a job to its destination. After a restart it begins again, and writes the same files. */
+/** Uploads a job's output to its destination. Starts over, idempotently, after a restart. */
 export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
   const { user, spec, outputs: count } = job.record
   if (spec.dataDestination === undefined) return
-  // the list is in memory for as long as the server likes
+  // a slow server can keep the list in memory indefinitely
   const leave = count > FEW_OUTPUTS ? await takeTurn(io, `deliver ${user}`, 1, signal) : undefined
   await deliver(io, job, spec.dataDestination, signal).finally(leave)
 }
@@ -94,7 +94,7 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
       const leave =
         size > SMALL_BYTES ? await takeTurn(io, `send ${kind} ${user}`, SENT_AT_ONCE[kind], stop) : undefined
       try {
-        // a bucket is mounted, or copied to a folder
+        // sanitize the name, since a bucket may be mounted or copied to a directory
         await store.write(keptName(path), step.count(io.blobs.open(sha256)), size, stop)
       } finally {
         leave?.()
@@ -108,11 +108,11 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
   }).finally(step.end)
 }
 
-/** Total size, as far as it is known. */
+/** Sum of the known sizes. */
 const sumOf = (files: readonly { readonly size?: number }[]): number =>
   files.reduce((sum, { size = 0 }) => sum + size, 0)
 
-/** Does the work for each item, some at a time, and returns the results in their order. The first failure ends all. */
+/** Maps items with bounded concurrency, preserving order. The first failure aborts the rest. */
 async function inParallel<T, R>(
   items: readonly T[],
   signal: AbortSignal,
@@ -121,7 +121,7 @@ async function inParallel<T, R>(
   const failed = new AbortController()
   const stop = AbortSignal.any([signal, failed.signal])
   const results: R[] = []
-  // they share it: a promise for each item that waits would take ten times the memory of the list
+  // a shared iterator: one promise per queued item would take ten times the list's memory
   const left = items.entries()
   const runs = Array.from({ length: FILES_AT_ONCE }, async () => {
     for (const [i, item] of left) {

@@ -14,13 +14,13 @@ interface ResultFiles {
   readonly from: readonly string[]
   /** see the effect `fetch-results` */
   readonly unacceptedOf?: string
-  /** is told when they begin to wait for room in the share of that host, and when that ends */
+  /** called when the fetch blocks on that host's quota, and when it resumes */
   readonly onHeld?: (isHeld: boolean) => void
-  /** a job for which a file counts as here only once a worker has sent it for this job */
+  /** requires proof of possession: a stored file counts only if a worker transferred it for this job */
   readonly onlyGivenFor?: string
 }
 
-/** Reads chunks that are paid, and so no longer in memory. */
+/** Reads paid chunks, which are no longer in memory. */
 export async function readPaidChunks(
   store: Pick<Store, 'get'>,
   { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] }
@@ -42,7 +42,7 @@ export async function fetchResultFiles(
 ): Promise<void> {
   const { jobId, chunk, value, from } = result
   const job = io.state.jobs.get(jobId)
-  // now, as its job forgets the value once it is paid
+  // capture it now: the job drops the value after payment
   const itsChunk = job?.chunks[chunk]
   const content = io.locks.openStep(jobId, io.blobs)
   try {
@@ -51,14 +51,14 @@ export async function fetchResultFiles(
       if (!signal.aborted) io.post({ kind: 'results-held', jobId, chunk, from, isHeld })
     }
     const user = job?.record.user ?? io.state.config.user
-    // A member's own worker could name the content of others as its result: to have it put into their output, or read
-    // by a result checker of theirs, whose verdicts the worker is told.
+    // A member's worker could claim another user's blob as its result, to exfiltrate it through the job's output or
+    // the verdicts of a result checker.
     const isHarmless = io.hasAllContent(user) && result.unacceptedOf === undefined
     const isBelieved = isHarmless || from.some(peer => isNamed(io.state, peer))
     const wanted = { ...result, onHeld, ...(isBelieved ? {} : { onlyGivenFor: jobId }) }
     const stored = await fetchFiles(io, content, wanted, unavailableAt, signal)
     if (stored) await io.blobs.sync()
-    // they were accepted meanwhile, from a worker that was quicker
+    // a faster worker's copy was accepted in the meantime
     if (itsChunk?.value === value && job?.active.has(chunk) === false)
       for (const { sha256 } of result.files) io.locks.unaccepted.forget(sha256)
     if (!signal.aborted)
@@ -69,10 +69,9 @@ export async function fetchResultFiles(
 }
 
 /**
- * Fetches the files that are not here yet from the first worker, and from the next as well when that fails or takes
- * long. Each file is verified by its hash.
- * @param unavailableAt gets the workers that did not deliver
- * @returns false when a file could not be fetched
+ * Fetches missing files from the first worker, hedging to the next on failure or delay. Verifies each file's hash.
+ * @param unavailableAt collects the workers that failed to deliver
+ * @returns false if a file could not be fetched
  */
 export async function fetchFiles(
   io: CoordinatorIo,
@@ -94,7 +93,7 @@ export async function fetchFiles(
 
 type Into = Pick<BlobStore, 'has' | 'put'>
 
-/** The store as if it had nothing but what workers have sent for this job. */
+/** A view of the store with only the blobs that workers transferred for this job. */
 function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): Into {
   return {
     has: async sha256 => given.has(jobId, sha256) && (await blobs.has(sha256)),
@@ -106,7 +105,7 @@ function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): In
   }
 }
 
-/** Waits until a host has room for files that are not accepted yet, and counts those that come against it. */
+/** Waits for the host's quota of unaccepted files, and charges it for those received. */
 async function inShareOf(
   { locks, reserve, blobs, log }: CoordinatorIo,
   { host, files, onHeld }: { host: string; files: readonly FileRef[]; onHeld: ResultFiles['onHeld'] },
@@ -116,7 +115,7 @@ async function inShareOf(
   const claim = async () => locks.unaccepted.claim(host, files, await reserve.spareBytes())
   let end = await claim()
   if (end === undefined) {
-    log.warn({ host }, 'results wait for room on the disk: a host gets half of it at most')
+    log.warn({ host }, 'results are waiting for disk quota: a host may use at most half the free space')
     onHeld?.(true)
   }
   while (end === undefined) {
@@ -163,10 +162,10 @@ async function fetchFromAny(
   return (await Promise.all(asked)).includes(true) && !signal.aborted
 }
 
-/** Resolves when the work is done, or after so many milliseconds. */
+/** Resolves when the work settles, or after `ms`. */
 async function endOrDeadline(work: Promise<unknown>, ms: number): Promise<void> {
   await new Promise<void>(resolve => {
-    const late = new Watchdog(ms, () => new Error('it takes long'))
+    const late = new Watchdog(ms, () => new Error('timed out'))
     late.signal.addEventListener('abort', () => resolve(), { once: true })
     void work.finally(() => {
       late.close()
@@ -175,14 +174,14 @@ async function endOrDeadline(work: Promise<unknown>, ms: number): Promise<void> 
   })
 }
 
-// A worker that sends a byte now and then must not keep a chunk from its end: even a slow line is faster than this.
+// Slowloris protection: a minimum transfer rate that even a slow link exceeds.
 const LEAST_BYTES_PER_MS = 16
 const MOST_MS_PER_FILE = 500
 const MOST_MS_TO_BEGIN = 60_000
-/** The part of its time after which the next worker is asked too: one could be as slow as it may, to keep the chunk. */
+/** Fraction of the timeout after which the next worker is asked too, so that one cannot stall up to the limit. */
 const HEAD_START = 1 / 16
 
-/** A result may have many small files, each of which would take a way there and back. */
+/** Hides the round trips of many small files. */
 const FILES_AT_ONCE = 4
 
 function mostMsFor(files: readonly FileRef[]): number {
@@ -190,8 +189,8 @@ function mostMsFor(files: readonly FileRef[]): number {
 }
 
 /**
- * Takes the files that came from the list.
- * @returns false when the worker did not deliver one
+ * Removes fetched files from `missing`.
+ * @returns false if the worker failed to deliver one
  */
 async function fetchFrom(
   io: CoordinatorIo,
@@ -200,15 +199,15 @@ async function fetchFrom(
   into: Into,
   signal: AbortSignal
 ): Promise<boolean> {
-  const inTime = new Watchdog(mostMsFor(missing), () => new Error('it sends too slowly'), signal)
+  const inTime = new Watchdog(mostMsFor(missing), () => new Error('the transfer is too slow'), signal)
   try {
     while (missing.length > 0) {
       const next = missing.slice(-FILES_AT_ONCE)
       const fetched = await Promise.allSettled(
         next.map(async ({ sha256, size }) => {
           await io.transport.fetch(peer, { sha256, size }, into, inTime.signal)
-          // what is here already is not fetched, and the bounds of a result hold for the sizes that it names
-          if ((await io.blobs.size(sha256)) !== size) throw new Error(`it has not the ${size} bytes that were said`)
+          // existing blobs are not fetched, and result limits were checked only against the declared sizes
+          if ((await io.blobs.size(sha256)) !== size) throw new Error(`size differs from the declared ${size} bytes`)
         })
       )
       for (const result of fetched) if (result.status === 'rejected') throw result.reason
@@ -217,8 +216,8 @@ async function fetchFrom(
     return true
   } catch (error) {
     if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK' && !(await hasFalseSize(io, missing))) {
-      io.log.warn({ why: errorMessage(error) }, 'results wait until the disk has room')
-      // its worker has done its part, and is to be paid
+      io.log.warn({ why: errorMessage(error) }, 'results are waiting for disk space')
+      // retry: the worker is not at fault and must be paid
       await io.reserve.room(signal)
       return await fetchFrom(io, peer, missing, into, signal)
     }
@@ -232,7 +231,7 @@ async function fetchFrom(
   }
 }
 
-/** All that a result names stays while it waits for room. With false sizes that could be all that fills the disk. */
+/** A result pins its blobs while it waits for space. With false sizes, it could pin everything that fills the disk. */
 async function hasFalseSize({ blobs }: CoordinatorIo, files: readonly FileRef[]): Promise<boolean> {
   for (const { sha256, size } of files) if (((await blobs.size(sha256).catch(() => size)) ?? size) !== size) return true
   return false

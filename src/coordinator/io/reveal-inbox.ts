@@ -23,38 +23,38 @@ import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
-/** What only the sender can have caused; everything else is no reason to strike anyone. */
+/** Errors attributable to the sender. No other error justifies a strike. */
 const THEIR_FAULT: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']
 
-/** Reveals of one worker whose small files are stored at a time. */
+/** Concurrent reveals with inline files, per worker. */
 const INLINE_AT_A_TIME = 64
-/** Lists of result files of one worker that are fetched at a time. */
+/** Concurrent file list downloads per worker. */
 const LISTS_OF_ONE = 1
-/** Lists that are read into memory at a time: of all strangers, and of all workers that the owner named. */
+/** File lists parsed concurrently, for untrusted and for allowlisted workers each. */
 const LISTS_OF_ALL = 4
 
-/** Files of results that nothing is decided on yet: their lists are in memory, and strangers may disagree for long. */
+/** Limit on files in undecided results. Their lists are in memory, and disputes can last long. */
 const MOST_UNDECIDED_FILES = LIMITS.unverifiedFiles
 /**
- * A host may have so many in short lists even then, and named workers together in any. Not more: each can have
- * thousands of results of each job.
+ * Guaranteed beyond that limit: to each host for short lists, and to all allowlisted workers together for any. Bounded
+ * because each can have thousands of results per job.
  */
 const SURE_OF_HOST = MOST_UNDECIDED_FILES / 16
-/** A list of this size takes little more than its attempt does. */
+/** A list this small adds little to its attempt's memory use. */
 const TINY_LIST = 16
 
 /**
- * Posts the messages of a frame in order. Content that a reveal carries or points to is stored and verified first, so
- * that the core handles content by hash only. Limits on each worker keep one that reveals a lot from delaying others.
+ * Posts a frame's messages in order. A reveal's content is stored and verified first, so the core sees only hashes.
+ * Per-worker limits prevent one worker from delaying the others.
  */
 export class RevealInbox {
   readonly #io: CoordinatorIo
   readonly #inlineReveals = new Limiter(INLINE_AT_A_TIME)
   readonly #listReveals = new Limiter(LISTS_OF_ONE)
-  /** reveals being completed, by worker and attempt: when they came, milliseconds, and the host of their lease */
+  /** reveals in progress by worker and attempt: arrival time and the lease's host */
   readonly #coming = new Map<string, { readonly at: number; readonly host: string }>()
   readonly #lists: ResultLists
-  /** files that may still come from any host before the undecided ones are counted again */
+  /** files that can be admitted from any host before a recount */
   #sureRoom = 0
 
   constructor(io: CoordinatorIo) {
@@ -66,7 +66,7 @@ export class RevealInbox {
     for (const message of frame.messages) {
       const reveal = message.reveal
       if (reveal?.fileList !== undefined) {
-        // thousands can wait for their lists, and each hash keeps all of the message that it came in, padding too
+        // copy it: thousands can be queued, and each hash is a view that retains the whole message, padding included
         const bare = Reveal.decode(new Uint8Array(Reveal.encode(reveal)))
         this.#accept(frame.peer, { reveal: bare }, bare)
       } else if (reveal !== undefined && (isListAbove(TINY_LIST, reveal) || carriesContent(reveal)))
@@ -75,27 +75,25 @@ export class RevealInbox {
     }
   }
 
-  /** Content is stored once, and only for a result that was asked for. */
+  /** Ignores duplicate and unrequested reveals. */
   #accept(peer: string, message: Message, reveal: Reveal): void {
     const { attempt } = reveal
     const found = findAttempt(this.#io.state, peer, attempt)
     if (attempt === undefined || found === undefined || !isExpected(found.attempt)) return
     const key = `${peer}/${attemptKey(attempt)}`
     if (this.#coming.has(key)) return
-    // a worker that has left, or came back in another role, is forgotten: each of its keys would count as a host
+    // use the lease's host: a disconnected worker is evicted, and each of its keys would then count as a host
     this.#coming.set(key, { at: this.#io.clock.now(), host: hostOf(found.attempt) })
     this.#io.post({ kind: 'reveal-coming', peer, attempt })
     const limiter = reveal.fileList === undefined ? this.#inlineReveals : this.#listReveals
     void limiter.run(peer, async () => await this.#complete(peer, message, reveal, attempt, key))
   }
 
-  /**
-   * Never rejects. A reveal whose content is not what it says is handed on unopened: with a nonce that fits nothing.
-   */
+  /** Never rejects. A reveal with invalid content is forwarded with a zero nonce, so that it fails its commitment. */
   async #complete(peer: string, message: Message, reveal: Reveal, attempt: AttemptId, key: string): Promise<void> {
     const { blobs, log } = this.#io
     const post = (event: Extract<CoordinatorEvent, { readonly kind: 'message' | 'reveal-lost' }>): void => {
-      // from here on it may be asked for, and come, again
+      // allow the reveal to be requested and received again
       this.#coming.delete(key)
       this.#io.post(event)
     }
@@ -103,9 +101,9 @@ export class RevealInbox {
       this.#takeRoom(peer, reveal, reveal.files)
       const { fileList } = reveal
       const files = fileList === undefined ? reveal.files : await this.#filesOf(peer, attempt, fileList, key)
-      // the lists of other keys may have come meanwhile
+      // other keys' lists may have arrived in the meantime
       if (fileList !== undefined) this.#takeRoom(peer, reveal, files)
-      // all must have ended before the locks of a job that is over go
+      // all writes must settle before a finished job's locks are released
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
           if (content === undefined || content.inline.length === 0) return
@@ -121,7 +119,7 @@ export class RevealInbox {
     } catch (error) {
       const { code, message: why } = asNightshiftError(error)
       log.warn({ peer, code, why }, 'a revealed result could not be read')
-      // it is asked for again then: the worker did its part, and must not lose its pay
+      // request it again once there is space: the worker must not lose its payment
       if (code === 'NS_E_DISK') await this.#io.reserve.room()
       if (THEIR_FAULT.includes(code))
         post({ kind: 'message', peer, message: { ...message, reveal: { ...reveal, nonce: new Uint8Array(32) } } })
@@ -130,7 +128,7 @@ export class RevealInbox {
     this.#unlockIfEnded(attempt.jobId)
   }
 
-  /** To count takes a look at all chunks under way: too much for each result of a large job. */
+  /** Caches the headroom, because counting scans all active chunks. */
   #takeRoom(peer: string, reveal: Reveal, files: Reveal['files']): void {
     if (!isListAbove(TINY_LIST, reveal)) return
     if (this.#sureRoom <= 0) this.#sureRoom = requireRoomForList(this.#io.state, peer, reveal)
@@ -138,15 +136,15 @@ export class RevealInbox {
   }
 
   async #filesOf(peer: string, attempt: AttemptId, list: Ref, key: string): Promise<Reveal['files']> {
-    // the time in line counts: hundreds of lists that come slowly, one after the other, would keep a job for hours
+    // queue time counts, or hundreds of slow lists in sequence could stall a job for hours
     const { at = 0, host = peer } = this.#coming.get(key) ?? {}
     const leftMs = at + FETCH_MS - this.#io.clock.now()
-    if (leftMs <= 0) throw new NightshiftError('NS_E_UNREACHABLE', 'the lists before it took all the time')
+    if (leftMs <= 0) throw new NightshiftError('NS_E_UNREACHABLE', 'the result list timed out in the queue')
     const files = await this.#lists.fetch({ peer, host, attempt }, refFromWire(list), leftMs)
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
   }
 
-  /** What came too late for its job goes with other leftovers: only that pass knows who else needs it. */
+  /** Leaves content that arrived after its job ended to garbage collection, which knows whether others use it. */
   #unlockIfEnded(jobId: string): void {
     const { state, locks } = this.#io
     const ended = state.jobs.get(jobId)?.record.state
@@ -154,16 +152,16 @@ export class RevealInbox {
   }
 }
 
-/** What a full disk does not take now is fetched when its result counts. */
+/** Ignores a full disk: the file is fetched later if its result is accepted. */
 function unlessFull(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_DISK') throw error
 }
 
 /**
- * A host has only as many files waiting for a decision as it leaves to all others. Users count apart: a member can
- * leave those of an honest host undecided for good.
- * @returns how many more files leave room for any host
- * @throws NS_E_UNREACHABLE when it has more
+ * Limits a host's undecided files to the capacity it leaves for others. Counted per user, since a member can leave an
+ * honest host's results undecided indefinitely.
+ * @returns how many more files can be admitted from any host
+ * @throws NS_E_UNREACHABLE if the host is over its quota
  */
 function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): number {
   const found = findAttempt(state, peer, reveal.attempt)
@@ -179,12 +177,12 @@ function requireRoomForList(state: CoordinatorState, peer: string, reveal: Revea
         ofHost += size
         if (found !== undefined && job.record.user !== found.job.record.user) forOthers += size
       }
-  // five hosts can take all the room, and the owner's machines could then show no long list, in whatever job
+  // five hosts can exhaust the quota, which would block long lists from own workers in every job
   const isSure =
     (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)) || (ofNamed <= SURE_OF_HOST && isNamed(state, peer))
   if (isSure || ofHost - forOthers <= MOST_UNDECIDED_FILES - all) return MOST_UNDECIDED_FILES / 2 - all
-  throw new NightshiftError('NS_E_UNREACHABLE', 'its list has to wait: too many files wait for a decision', {
-    remedy: 'it is asked for again; if that does not help, let tasks write fewer files'
+  throw new NightshiftError('NS_E_UNREACHABLE', 'result list deferred: too many files await verification', {
+    remedy: 'it will be requested again; if this persists, write fewer files per task'
   })
 }
 
@@ -200,23 +198,23 @@ function carriesContent(reveal: Reveal): boolean {
   return reveal.files.some(file => file.content !== undefined && file.content.inline.length > 0)
 }
 
-/** Of the lists of one host that wait on the disk for their turn. They stay when their keys have left. */
+/** Per-host limit on lists queued on disk. They stay queued after their workers disconnect. */
 const MOST_WAITING_BYTES = LIMITS.queuedResultListBytes
-/** It is a record of the database for each worker that showed it, and several lists are written at a time. */
+/** Disk amplification: a list is stored per worker that revealed it, and several are written concurrently. */
 const LIST_COPIES = 16
-/** It must be here so soon after its result was shown. */
+/** Download deadline, counted from the reveal. */
 const FETCH_MS = 60_000
 /**
- * To read a list, check it and write it down keeps the node from all else for about an eighth of this, milliseconds for
- * each file. Others have their turn before the next one.
+ * Pause after each list so that other work can run. Parsing, validating and storing it blocks the event loop for about
+ * an eighth of this.
  */
 const REST_MS_PER_FILE = 0.1
-/** So many bytes count as a file, where that makes more: a long path with many accents takes as long as thirty. */
+/** Bytes that count as one file, if that gives more: a long accented path costs as much as thirty short ones. */
 const FILE_BYTES = 200
 const MARK_BYTES = 16
 const FileList = Type.Array(FileRefSchema, { maxItems: LIMITS.resultFiles })
 
-/** Who has shown a list, from which host it had the lease, and for what. */
+/** The worker, lease host and attempt that a list came from. */
 interface Shown {
   readonly peer: string
   readonly host: string
@@ -224,14 +222,14 @@ interface Shown {
 }
 
 /**
- * Fetches lists of result files. A list is kept with its attempt, and is content only until it was read. It has random
- * bytes before it there: under the hash that its worker names, the output of a job could be removed in its place.
+ * Fetches result file lists. A list is a temporary blob until parsed, and is then stored with its attempt. The blob
+ * has a random prefix: under a worker-chosen hash, deleting it could delete a job's output.
  */
 class ResultLists {
   readonly #io: CoordinatorIo
   /** Taken after the download. Trusted workers have their own scope, as a long list takes ten seconds. */
   readonly #readers = new Limiter(LISTS_OF_ALL)
-  /** strangers of one host take one place together */
+  /** untrusted workers on one host share a permit */
   readonly #hosts = new Limiter(1)
   readonly #queuedBytes = new Limiter(MOST_WAITING_BYTES)
 
@@ -240,8 +238,8 @@ class ResultLists {
   }
 
   /**
-   * @throws NS_E_TOO_LARGE, NS_E_PROTOCOL or NS_E_BLOB_CORRUPT for what the worker is to blame for, others when it
-   * could not be had
+   * @throws NS_E_TOO_LARGE, NS_E_PROTOCOL or NS_E_BLOB_CORRUPT if the worker is at fault; other codes if the list is
+   * unavailable
    */
   async fetch({ peer, host, attempt }: Shown, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
     if (ref.size > LIMITS.resultListBytes)
@@ -261,9 +259,9 @@ class ResultLists {
     try {
       await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
       return await this.#inTurn(host, ref.size, async () => {
-        // those of keys that have left would keep the turn of their host, and a place of all, for a quarter of an hour
+        // lists of departed workers could otherwise hold a host's permit and a global one for 15 minutes
         if (findAttempt(state, peer, attempt) === undefined)
-          throw new NightshiftError('NS_E_ABORTED', 'its lease has ended while it waited')
+          throw new NightshiftError('NS_E_ABORTED', 'the lease ended while its result list was queued')
         const parts: Uint8Array[] = []
         for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
         let files: readonly FileRef[] = []
@@ -271,7 +269,7 @@ class ResultLists {
           files = parseResultList(Buffer.concat(parts).toString('utf8'))
           return files
         } finally {
-          // also for one that is refused: its last byte may be the first wrong one
+          // also for a rejected list, which may be valid up to its last byte
           await rest(Math.min(LIMITS.resultFiles, Math.max(files.length, ref.size / FILE_BYTES)) * REST_MS_PER_FILE)
         }
       })
@@ -284,14 +282,14 @@ class ResultLists {
   async #inTurn<T>(host: string, bytes: number, read: () => Promise<T>): Promise<T> {
     const release = this.#queuedBytes.tryReserve(host, bytes)
     if (release === undefined)
-      throw new NightshiftError('NS_E_UNREACHABLE', 'too many lists of its host wait to be read')
-    // a named worker is a host by itself
+      throw new NightshiftError('NS_E_UNREACHABLE', 'too many result lists are queued for this host')
+    // an allowlisted worker is its own host
     const scope = isNamed(this.#io.state, host) ? 'trusted' : 'untrusted'
     return await this.#hosts.run(host, async () => await this.#readers.run(scope, read)).finally(release)
   }
 }
 
-/** @throws NS_E_BLOB_CORRUPT at the end, when the list is not the one that was named */
+/** @throws NS_E_BLOB_CORRUPT at the end of the stream, on a hash mismatch */
 async function* marked(
   mark: Uint8Array,
   list: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
@@ -304,13 +302,16 @@ async function* marked(
     yield part
   }
   if (hash.digest('hex') !== sha256)
-    throw new NightshiftError('NS_E_BLOB_CORRUPT', `a list of result files has not the SHA-256 ${sha256} that was said`)
+    throw new NightshiftError('NS_E_BLOB_CORRUPT', `a result list does not match its declared SHA-256 ${sha256}`)
 }
 
-/** One file as workers write it, with the mark before it. A character of a path may be written as six. */
+/** One entry as workers serialize it, with its leading delimiter. An escaped path character takes up to six. */
 const LISTED_FILE = /[[,]\{(?:"(?:path|size|sha256)":(?:\d{1,16}|"(?:[^"\\]|\\.){0,6144}")[,}]){3}/gy
 
-/** Other JSON of this size, such as millions of empty objects, takes minutes and gigabytes to parse. */
+/**
+ * Checks the shape before parsing: other JSON of this size, such as millions of empty objects, takes minutes and
+ * gigabytes.
+ */
 function hasOnlyFiles(text: string): boolean {
   let [files, end] = [0, 0]
   for (const [file] of text.matchAll(LISTED_FILE)) {
@@ -320,7 +321,7 @@ function hasOnlyFiles(text: string): boolean {
   return text.length - end <= '[]'.length
 }
 
-/** Throws NS_E_PROTOCOL for a text that is no list of result files. */
+/** @throws NS_E_PROTOCOL if the list is malformed */
 export function parseResultList(text: string): readonly FileRef[] {
   let list: unknown
   try {

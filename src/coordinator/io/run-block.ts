@@ -42,7 +42,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   const secrets = secretsOf(block)
   const record = io.state.jobs.get(run.env.jobId)?.record
   const user = record?.user
-  // a job outlasts a restart, and may be why the owner takes such containers no more
+  // recheck: jobs survive restarts, and the owner may have restarted to disallow such containers
   if (user !== undefined) requireSandboxFor(io, user, block)
   const task: Task = {
     id: run.id,
@@ -96,12 +96,11 @@ export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, i
 }
 
 /**
- * Runs in the sandboxes of a coordinator at a time, on each platform. A user has one of them: a run may take a day, and
- * those of others must not wait for it.
+ * Concurrent sandbox runs per platform. Each user gets one, since a run can take a day and must not block other users.
  */
 export const SANDBOX_RUNS = 4
 
-/** Runs a task for a user, after those that the user has there already. */
+/** Runs a task after the user's earlier tasks on this executor. */
 export async function runInTurn(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
   const release = await limiterOf(executor, 1).acquire({ scope: user, signal: io.signal })
   if (release === undefined) return withoutRun(cancelledFailure())

@@ -15,7 +15,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runInTurn } from './run-block.ts'
 import { takeTurn } from './user-turns.ts'
 
-/** Reads all programs that a job may need, so that an upgrade can replace their files. */
+/** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function holdPrograms(): void {
   const ofEngines = builtinEngines.list().flatMap(engine => ('program' in engine ? [programOfEngine(engine)] : []))
   for (const name of [CHECKING_PROGRAM, ENGINE_PROCESS, ...ofEngines]) heldProgram(name)
@@ -30,18 +30,18 @@ export interface EngineRun extends Pick<Task, 'input' | 'extraFiles' | 'extraInp
   /** for an assembler */
   readonly chunkCount?: number
   readonly signal: AbortSignal
-  /** whether the job keeps what the engine prints */
+  /** whether engine output goes to the job log */
   readonly keepsLog: boolean
   readonly warn?: Warn
 }
 
-/** `chunk` is the number that its log has in place of one. */
+/** `chunk` is the step's pseudo chunk index in the log. */
 const STEPS = {
   partitioner: { name: 'partition', output: 'CHUNKS_DIR', chunk: -1 },
   assembler: { name: 'assemble', output: 'OUTPUT_DIR', chunk: -2 }
 } as const
 
-/** Where a step runs: on a platform, where it may wait for others, or in this process. */
+/** The platform on which a step runs and may queue; empty if it needs no sandbox. */
 export function placeOfEngine(step: 'partition' | 'assemble', { partitioner, assembler, source }: JobSpec): string {
   const choice = step === 'partition' ? partitioner : assembler
   if ('block' in choice) return choice.block.manifest.platform
@@ -50,7 +50,7 @@ export function placeOfEngine(step: 'partition' | 'assemble', { partitioner, ass
   return engine !== undefined && 'program' in engine ? 'host' : ''
 }
 
-/** @throws NS_E_ENGINE_FAILED when it gave no result */
+/** @throws NS_E_ENGINE_FAILED */
 export async function runEngine(
   io: CoordinatorIo,
   kind: keyof typeof STEPS,
@@ -80,7 +80,7 @@ export async function runEngine(
   })
 }
 
-/** An engine block handles the whole job, so it may take more than the app takes for one chunk. */
+/** An engine processes the whole job, so its limits exceed an app's per-chunk limits. */
 const ENGINE_MEMORY_MIB = 2048
 const ENGINE_OUTPUT_BYTES = 16 * 1024 ** 3
 const ENGINE_OUTPUT_FILES = 1_000_000
@@ -101,7 +101,7 @@ interface ProgramRun
   extends
     Pick<Task, 'id' | 'input' | 'extraFiles' | 'extraInputs' | 'limits'>,
     Pick<TaskIo, 'signal' | 'collect' | 'onLog'> {
-  /** whom it is for, where there are several; see `runInTurn` */
+  /** selects the per-user queue; see `runInTurn` */
   readonly user?: string
   readonly engine: ProgramEngine
   readonly env: EnvironmentInput
@@ -132,13 +132,13 @@ function sandboxFor({ executors }: Pick<CoordinatorIo, 'executors'>, { name }: P
   throw new NightshiftError(
     'NS_E_PLATFORM',
     `the engine ${name} reads its files in a sandbox, and this coordinator has none for programs of the machine`,
-    { remedy: 'install bubblewrap where the coordinator runs, and start it again; "nightshift doctor" tells more' }
+    { remedy: 'install bubblewrap where the coordinator runs, and restart it; see "nightshift doctor"' }
   )
 }
 
 /**
- * Runs an engine in a sandbox of the coordinator.
- * @throws NS_E_ENGINE_FAILED with the file, the place and what to do, as the program says
+ * Runs a program engine in a coordinator sandbox.
+ * @throws NS_E_ENGINE_FAILED with the file, position and remedy that the program reported
  */
 export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run: ProgramRun): Promise<Usage> {
   const { engine, signal } = run
@@ -179,7 +179,7 @@ interface ToldFailure {
   readonly remedy?: string
 }
 
-/** What the program said last. Its file may have misled it, so the text is no more than that. */
+/** The last failure that the program reported. Untrusted, as its input may have compromised it. */
 function failureIn(stderr: string): ToldFailure | undefined {
   const line = stderr.split('\n').findLast(text => text.startsWith(FAILURE_MARK))
   if (line === undefined) return undefined
@@ -192,12 +192,12 @@ function failureIn(stderr: string): ToldFailure | undefined {
   }
 }
 
-/** Built-in engines that one user has in processes of their own at a time. */
+/** Concurrent engine subprocesses per user. */
 const PROCESSES_OF_USER = 3
 const PROCESS_MEMORY_MIB = 2048
 const PROCESS_SILENT_MS = 120_000
 
-/** What a built-in engine that needs no sandbox may take for a job of this user. */
+/** Resource limits of a built-in engine that needs no sandbox. */
 export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
   return {
     memoryMiB: Math.min(PROCESS_MEMORY_MIB, io.memoryMiB),

@@ -2,19 +2,16 @@ import type { StepView } from '../../model/job.ts'
 import type { Clock } from '../../model/services.ts'
 import type { JobListeners } from './job-logs.ts'
 
-/** Shortest time between two notices of progress, milliseconds. */
+/** Minimum interval between progress notifications. */
 const TELL_MS = 1000
 
-/**
- * How much of their input partitioning and assembling have read. It is for people who wait: it changes too often to be
- * part of the stored state.
- */
+/** Bytes read by partitioning and assembly. For display only: it changes too often to be stored. */
 export class StepProgress {
   readonly #clock: Clock
   readonly #changes: JobListeners
   readonly #steps = new Map<string, { readonly total: number; readonly startedAt: number; bytes: number }>()
 
-  /** @param changes told when a step has got on */
+  /** @param changes notified of progress */
   constructor(clock: Clock, changes: JobListeners) {
     this.#clock = clock
     this.#changes = changes
@@ -49,7 +46,7 @@ export class StepProgress {
     }
   }
 
-  /** Undefined while no step of the job reads. */
+  /** Undefined if the job has no step in progress. */
   view(jobId: string): StepView | undefined {
     const step = this.#steps.get(jobId)
     if (step === undefined) return undefined

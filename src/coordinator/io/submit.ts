@@ -18,20 +18,23 @@ import { blocksOf, resolveImages } from './job-images.ts'
 import { checkProgram } from './run-engine.ts'
 import { requireSandboxFor } from './run-block.ts'
 
-/** Who a job is for: by default the owner of this coordinator. */
+/** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
   readonly user?: string
-  /** the job's id, where one was given out before */
+  /** a preassigned job id */
   readonly id?: string
   readonly requireRight?: RequireRight
 }
 
-/** Throws when who asked has lost the right since: a registry or schemas of theirs can hold a request back for long. */
+/**
+ * Throws if the caller is no longer authorized. Prevents a TOCTOU race, as callers can delay a request with their own
+ * registry or schemas.
+ */
 export type RequireRight = () => void
 
 /**
- * Makes a job that can run of a request: finds its blocks and images, and checks its parameters, input and budget.
- * Stores nothing.
+ * Turns a request into a job record: resolves blocks and images, and validates parameters, input and budget. Stores
+ * nothing.
  */
 export async function resolveJobRequest(
   io: CoordinatorIo,
@@ -74,7 +77,7 @@ export async function resolveJobRequest(
     createdAt: now,
     startedAt: now,
     budget,
-    // no message could name more, so no worker would hear of the job
+    // a higher price cannot be encoded, so the job could never be announced
     maxPrice: maxPrice < MOST_UNITS ? maxPrice : MOST_UNITS,
     seed: hex(io.random.bytes(32)),
     state: 'SUBMITTED',
@@ -100,9 +103,9 @@ export async function resolveJobRequest(
 }
 
 /**
- * To be called right before a job begins: while it was checked, another with its id may have come and gone. The
- * clean-up after that one would erase records of this one.
- * @throws NS_E_JOB_STATE when a job with this id was removed
+ * Call immediately before starting a job. Another job with this id may have been created and removed during
+ * validation, and its cleanup would erase this job's records.
+ * @throws NS_E_JOB_STATE if a job with this id was removed
  */
 export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<void> {
   await io.flushed()
@@ -113,15 +116,15 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
 }
 
 /**
- * Makes a job's mended app of the name of a block, checked as at a submission, and stores what its tasks are given.
- * @returns undefined when the job runs exactly this app already
+ * Resolves and validates a retry's replacement app, and stores its task spec.
+ * @returns undefined if the job already runs exactly this app
  */
 export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string): Promise<MendedApp | undefined> {
   const { id, user, spec } = job.record
   const { allowWasm } = spec.config
   const app = await findBlock(io, name, 'app', { allowWasm, isOwner: user === io.state.config.user })
   const params = await validateParams(named(app), spec.params.app, user)
-  // images of the other blocks stay as they were when the job was accepted
+  // the other blocks keep their pinned images
   const images = await resolveImages(io, [app], user)
   const mended = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
   checkResultChecker(io, mended)
@@ -187,7 +190,7 @@ async function findBlock(
       { remedy: `name a block of type "${kind}"` }
     )
   }
-  // until the job is there, nothing may name it any more
+  // the block may be unreferenced until the job is stored
   for (const { sha256 } of block.files) await io.locks.lock(sha256)
   await requireFiles(io, block)
   const { manifest } = block
@@ -195,9 +198,9 @@ async function findBlock(
     io.log.info({ block: manifest.name, why }, 'a block stays on containers')
   )
   const { network } = manifest.platform_config
-  // the owner's machines reach more than is for others to see
+  // members must not reach the owner's private network
   const config = isOwner || network !== 'egress' ? {} : { network: 'internet' as const }
-  // whose job it is makes no difference to the kernel
+  // a member's container is as dangerous to the kernel in the owner's job
   const isOfMember = isOwner && platform === 'docker' && !(await io.blocks.isOfOwner(block.hash))
   return {
     ...block,
@@ -206,7 +209,7 @@ async function findBlock(
   }
 }
 
-/** Workers would take a file that is gone for one that did not get through, and try each chunk again and again. */
+/** Fails early: workers would treat a missing file as a transfer error and keep retrying every chunk. */
 async function requireFiles({ blobs }: CoordinatorIo, { manifest, files }: Block): Promise<void> {
   for (const { path, sha256, size } of files)
     if ((await blobs.size(sha256)) !== size)
@@ -217,7 +220,7 @@ async function requireFiles({ blobs }: CoordinatorIo, { manifest, files }: Block
       )
 }
 
-/** An unknown engine may be a built-in one whose name was mistyped. */
+/** Lists the built-in engines in the error, in case of a typo. */
 export function withEngineNames(error: unknown, kind: BlockKind): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_BLOCK_UNKNOWN' || kind === 'app') return error
   return new NightshiftError(
@@ -267,7 +270,7 @@ async function engineParams(
   return await validateParams({ name: choice.builtin, paramsSchema: engine?.paramsSchema }, params, user)
 }
 
-/** Results that need the app's own result checker count only after the coordinator has run it. */
+/** Requires that the coordinator can run the app's result checker, if acceptance depends on it. */
 function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   const { determinism, name, platform } = app.manifest
   if (determinism !== 'fuzzy' && determinism !== 'self-checked') return
@@ -287,14 +290,14 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
       `it has no platform ${platform}`,
     {
       remedy:
-        'submit to a coordinator that has it, or with --trust private, for workers you named with "coordinator --trust"'
+        'submit to a coordinator that has it, or with --trust private, for workers allowed by "coordinator --trust"'
     }
   )
 }
 
 /**
- * Programs of machines are called for their owner alone, not for others who may submit jobs here. The same goes for
- * containers that could end this coordinator: it runs engines, and some chunks of any app.
+ * Only the owner may use the host platform, or containers that could crash the coordinator, which runs engines and
+ * some chunks of any app.
  */
 function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
   for (const block of blocksOf(spec)) requireSandboxFor(io, user, block)
@@ -310,8 +313,8 @@ function checkPlatforms(io: CoordinatorIo, spec: JobSpec, user: string): void {
 }
 
 /**
- * A worker can read the secrets of an app that it runs, so only trusted ones may run it.
- * @throws NS_E_CONFIG where strangers could come to them, and NS_E_SECRET when one is not stored
+ * A worker can read the secrets of an app, so only trusted workers may run it.
+ * @throws NS_E_CONFIG if untrusted workers are allowed, NS_E_SECRET if a secret is missing
  */
 async function checkSecrets(io: CoordinatorIo, spec: JobSpec, user: string): Promise<void> {
   const { trust } = spec.config
@@ -322,7 +325,7 @@ async function checkSecrets(io: CoordinatorIo, spec: JobSpec, user: string): Pro
     if (!isPrivate)
       throw new NightshiftError(
         'NS_E_CONFIG',
-        `${block.manifest.name} asks for the secrets ${ids.join(', ')}, which strangers could read: ` +
+        `${block.manifest.name} asks for the secrets ${ids.join(', ')}, which untrusted workers could read: ` +
           `a job with --trust ${trust} gets none`,
         { remedy: 'submit with --trust private, for machines that you trust, or take the secrets out of the block' }
       )

@@ -1,9 +1,9 @@
 import { Limiter } from '../../limits/limiter.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
-// What takes much memory or time is done for one user only a few times at once, and keeps no other user waiting.
+// Per-user concurrency limits for expensive work, so that one user cannot block the others.
 
-/** A job with more output files has a long list of them, which takes turns wherever it is in memory. */
+/** A longer output list needs a permit to be loaded into memory. */
 export const FEW_OUTPUTS = 10_000
 
 const limiters = new WeakMap<object, Map<number, Limiter>>()
@@ -16,7 +16,7 @@ export function limiterOf(owner: object, perScope: number): Limiter {
   return limiter
 }
 
-/** Waits until fewer than `most` have a turn of this name. Resolves with what ends the turn. */
+/** Acquires one of the `most` permits of a named semaphore. Resolves with the release function. */
 export async function takeTurn(
   { state }: CoordinatorIo,
   name: string,

@@ -2,7 +2,7 @@ import { formatByc } from '../../model/bytechip.ts'
 import { isPaid } from '../attempt.ts'
 import type { Chunk } from '../job-state.ts'
 
-/** What was paid per result, ByteChips in decimal text. */
+/** Payment per result, as decimal strings in ByteChips. */
 interface Paid {
   readonly min: string
   readonly median: string
@@ -17,29 +17,26 @@ interface WorkerShare {
   readonly paid: string
   readonly results: number
   readonly runMs: number
-  /** executions that came to nothing, by the code of the reason */
+  /** unsuccessful executions, by reason code */
   readonly lost: Readonly<Record<string, number>>
 }
 
-/** Where the work and the money of a job went. Times are sums over all executions, milliseconds. */
+/** Breakdown of a job's work and cost. Times are summed over all executions. */
 export interface JobCosts {
   readonly executions: number
-  /**
-   * of them: the first of each chunk, further ones to check it, those in place of lost ones, and those of the
-   * coordinator itself
-   */
+  /** executions by kind: first runs, verification replicas, retries and reference runs */
   readonly first: number
   readonly replicas: number
   readonly retries: number
   readonly own: number
-  /** from lease to commit, less the run: travel, content, waiting at the worker */
+  /** lease to commit, minus the run: latency, transfers and queueing */
   readonly queueMs: number
-  /** as workers report it */
+  /** self-reported by workers */
   readonly runMs: number
-  /** from commit until the chunk's result was believed and stored */
+  /** commit until the result was accepted and stored */
   readonly verifyMs: number
   readonly paid?: Paid
-  /** who was paid most first */
+  /** highest paid first */
   readonly workers: readonly WorkerShare[]
 }
 
@@ -51,7 +48,7 @@ interface Share {
   readonly lost: Map<string, number>
 }
 
-/** Adds up the chunks of a job, one at a time: a job may have a hundred thousand. */
+/** Accumulates costs chunk by chunk, since a job may have a hundred thousand. */
 export class JobCostCounter {
   readonly #self: string
   #executions = 0
@@ -62,7 +59,7 @@ export class JobCostCounter {
   #queueMs = 0
   #runMs = 0
   #verifyMs = 0
-  /** results by price: jobs have few different ones */
+  /** result count by price; a job has few distinct prices */
   readonly #prices = new Map<bigint, number>()
   readonly #shares = new Map<string, Share>()
 

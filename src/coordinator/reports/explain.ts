@@ -18,7 +18,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { Turn } from '../turn.ts'
 import type { JobCosts } from './costs.ts'
 
-/** The expected cost of a chunk by its terms, ByteChips in decimal text. */
+/** Terms of a chunk's expected cost, as decimal strings in ByteChips. */
 export type ScoreView = { readonly total: string } & Readonly<Record<keyof ScoreTerms, string>>
 
 export function scoreView(terms: ScoreTerms): ScoreView {
@@ -32,21 +32,21 @@ export function scoreView(terms: ScoreTerms): ScoreView {
   }
 }
 
-/** A worker that may be leased chunks, and what decides how soon it is. Amounts are ByteChips in decimal text. */
+/** An awarded worker and its ranking factors. Amounts are decimal strings in ByteChips. */
 export interface AwardedView {
   readonly worker: string
   readonly price: string
   readonly slots: number
-  /** leases it has, of all jobs, and how many more of this one it may get now */
+  /** its leases across all jobs, and its remaining capacity for this job */
   readonly leases: number
   readonly room: number
-  /** a further chunk there, milliseconds; κ and pace are what was measured of it */
+  /** expected time for one more chunk; κ and pace are measured */
   readonly expectedMs: number
   readonly kappa: number
   readonly pace: number
-  /** expected cost of a chunk there by its terms; of three that have room the lowest is leased the next */
+  /** expected cost of a chunk; the lowest of three sampled workers gets the next lease */
   readonly score: ScoreView
-  /** what came of its bid in the last round it was in */
+  /** outcome of its last bid */
   readonly outcome?: {
     readonly kind: string
     readonly term?: string
@@ -61,18 +61,18 @@ export interface Explanation {
   readonly waiting?: Reason
   readonly awarded: readonly AwardedView[]
   /**
-   * workers that do not run its chunks, with what they would ask for one; without a reason they fit and are asked soon
+   * workers not running the job, with their price per chunk; one without reasons is eligible and will be asked soon
    */
   readonly refused: readonly { readonly worker: string; readonly price?: string; readonly reasons: readonly Reason[] }[]
   /** time spent in each state so far, milliseconds */
   readonly times: Readonly<Partial<Record<JobState, number>>>
-  /** where work and money went so far; read from the store */
+  /** costs so far, read from the store */
   readonly costs?: JobCosts
 }
 
 /**
- * Why a job is where it is: what it waits for, who may run it at which price and how that compares, why everyone else
- * may not, and where its time went.
+ * Explains a job: what it waits for, how its awarded workers rank, why the others are excluded, and its time per
+ * state.
  */
 export function explainJob(state: CoordinatorState, job: Job, now: number): Explanation {
   const turn = new Turn(state, now)
@@ -150,7 +150,7 @@ export function toHundredths(value: number): number {
   return Math.round(value * 100) / 100
 }
 
-/** Why a worker with an award begins no chunk: no other node of its numeric class could check its results. */
+/** Why an awarded worker starts no chunk: no other node in its numeric class could verify its results. */
 function lonely(job: Job, worker: WorkerView): readonly Reason[] {
   if (job.avoidedClasses.has(workerClass(job, worker)))
     return [reason('NUMERIC_CLASS_DIFFERS', 'its numeric class has left a chunk of this job undecided')]
@@ -158,8 +158,8 @@ function lonely(job: Job, worker: WorkerView): readonly Reason[] {
     ? [
         reason(
           'NUMERIC_CLASS_DIFFERS',
-          `too few others here are of its numeric class "${workerClass(job, worker)}", ` +
-            'so that no independent worker could check its results'
+          `too few other workers share its numeric class "${workerClass(job, worker)}", ` +
+            'so its results cannot be verified independently'
         )
       ]
     : []

@@ -3,26 +3,26 @@ import { UNITS_PER_BYC } from '../../model/bytechip.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import type { CoordinatorState } from '../state.ts'
 
-/** A coordinator at this moment, in figures to draw over time. */
+/** A snapshot of a coordinator's gauges. */
 export interface CoordinatorFigures {
   readonly workers: { readonly connected: number; readonly away: number; readonly slots: number }
   readonly jobs: ReadonlyMap<JobState, number>
-  /** jobs that wait, by the code of the reason */
+  /** stalled jobs, by reason code */
   readonly stalled: ReadonlyMap<string, number>
   readonly users: ReadonlyMap<string, UserFigures>
 }
 
-/** What one user has here. Amounts are ByteChips. */
+/** Per-user gauges. Amounts are ByteChips. */
 interface UserFigures {
-  /** chunks of jobs that have not ended: running, and not begun */
+  /** chunks of open jobs */
   running: number
   queued: number
-  /** cost of the jobs that are known here */
+  /** cost of the retained jobs */
   spent: number
   readonly available: number
 }
 
-/** @param away machines that are missing */
+/** @param away number of offline machines */
 export function figuresOf(state: CoordinatorState, away: number): CoordinatorFigures {
   const jobs = new Map<JobState, number>()
   const stalled = new Map<string, number>()

@@ -3,10 +3,10 @@ import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.t
 import { counted } from '../../model/words.ts'
 import type { Job } from '../job-state.ts'
 
-/** What keeps a job from being placed, and what would help. */
+/** Why a job cannot be placed, with a remedy. */
 export interface Missing {
   readonly reason: Reason
-  /** one sentence for each thing that is missing, with how many workers lack it */
+  /** each unmet requirement, with the number of workers affected */
   readonly lacks: readonly { readonly code: ReasonCode; readonly workers: number; readonly text: string }[]
   readonly remedy: string
 }
@@ -16,7 +16,7 @@ interface Looked {
   readonly why: readonly Reason[]
 }
 
-/** Workers by what they lack, the most frequent first; `looked` is everyone who is connected. */
+/** Groups all connected workers by obstacle, most frequent first. */
 export function missingOf(job: Job, reason: Reason, looked: readonly Looked[]): Missing {
   const byCode = new Map<ReasonCode, { count: number; first: Reason }>()
   for (const { why } of looked) {
@@ -73,7 +73,7 @@ function gib(mib: number): string {
 
 const SMALLER = 'lower what the app asks for in its manifest (device_requirements), or start a worker with more'
 const CHEAPER = 'raise --max-price or the budget, or wait for cheaper workers'
-const LATER = 'wait: it is tried again by itself'
+const LATER = 'wait: it is retried automatically'
 const REMEDIES: Partial<Record<ReasonCode, string>> = {
   ...Object.fromEntries(
     OWNER_CODES.map(code => [code, 'wait until their owners let them work, or connect other workers'])
@@ -88,7 +88,7 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
     'Docker or Podman there, and --containers-of-others unless the worker is yours; ' +
     'one on a stock python image also runs with --allow-wasm',
   ARCH_MISMATCH: "start a worker of the image's architecture, or build the image for that of the workers",
-  PROGRAM_MISSING: 'install it there as the sentence says; the worker notices within seconds',
+  PROGRAM_MISSING: 'install it there as described; the worker notices within seconds',
   NOT_OWN_MACHINE:
     'put machines of yours to work with "nightshift up" and "nightshift join CODE", ' +
     'or use a container image, which workers with --containers-of-others take',
@@ -100,27 +100,28 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   PRICE_TOO_HIGH: CHEAPER,
   PRICE_REFUSED: CHEAPER,
   PRICE_SCRIPT_FAILED:
-    'connect other workers; "nightshift status" on such a worker shows its owner what the price script said',
-  BUDGET_EXHAUSTED: 'raise --budget, or wait: what chunks do not use of it comes back',
-  PURSE_EMPTY: 'fill the purse with "nightshift wallet topup AMOUNT"',
+    'connect other workers; "nightshift status" on such a worker shows the error of its price script',
+  BUDGET_EXHAUSTED: 'raise --budget, or wait: unused holds are returned to the budget',
+  PURSE_EMPTY: 'add funds with "nightshift wallet topup AMOUNT"',
   MONTHLY_LIMIT: 'wait for the next month, or have an administrator raise the limit with "nightshift user change"',
   FREE_TIME_TOO_SHORT: 'cut the input into smaller chunks, or wait until the machines are free for longer',
   OFFER_EXPIRED: LATER,
   NO_ANSWER: LATER,
-  BUSY: 'wait until what runs there is done, or start another worker',
+  BUSY: 'wait for their tasks to finish, or start another worker',
   DRAINING: 'connect other workers: these are about to stop',
   TOO_FEW_WORKERS:
-    'start more workers, name one with "coordinator --trust <peer>", or ask for less with --confidence or --replicas',
-  NOT_TRUSTED: 'name workers with "coordinator --trust <peer>", or submit with --trust open',
+    'start more workers, allow one with "coordinator --trust <peer>", or ask for less with --confidence or --replicas',
+  NOT_TRUSTED: 'allowlist workers with "coordinator --trust <peer>", or submit with --trust open',
   NOT_ESTABLISHED: 'submit with --trust open, so that workers can prove themselves',
   ISOLATION_TOO_WEAK: 'start a worker with the isolation the job asks for (bubblewrap, or a container engine)',
   NETWORK_REFUSED: 'use machines of your own, or start a worker with --egress and a container engine',
-  DISMISSED: 'connect other workers, or take one back with "nightshift node dismiss PEER --remove"',
+  DISMISSED: 'connect other workers, or readmit one with "nightshift node dismiss PEER --remove"',
   BANNED: 'connect other workers; "nightshift node list" shows who is banned',
   CIRCUIT_OPEN: 'wait, or connect other workers',
-  LEASES_EXPIRED: 'wait, or connect other workers: these came to no result with what they had of this job',
-  CREDIT_LIMIT: 'wait: leases go out again when what is owed has been settled; "nightshift wallet peers" shows it',
-  COORDINATOR_UNFAIR: 'connect other workers: these refuse this coordinator for how it treated them',
-  COORDINATOR_BEHIND: 'see "nightshift status" on this coordinator: its workers know more of it than its own disk does',
+  LEASES_EXPIRED: 'wait, or connect other workers: these returned no results for their leases of this job',
+  CREDIT_LIMIT: 'wait: leasing resumes once the outstanding debt is settled; "nightshift wallet peers" shows it',
+  COORDINATOR_UNFAIR: 'connect other workers: these consider this coordinator unfair',
+  COORDINATOR_BEHIND:
+    'see "nightshift status" on this coordinator: its ledger is behind the receipts that its workers hold',
   OWNER_DENIES: 'connect other workers: the owners of these deny this coordinator or this kind of app'
 }

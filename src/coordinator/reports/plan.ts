@@ -35,41 +35,41 @@ interface Band<T> {
   readonly high: T
 }
 
-/** A worker that would be leased chunks, as it is scored now. */
+/** An eligible worker and its current score. */
 interface PlannedWorker {
   readonly worker: string
   /** for one chunk, ByteChips */
   readonly price: string
   readonly slots: number
-  /** of them, not taken by other leases */
+  /** slots not used by other leases */
   readonly free: number
   readonly expectedMs: number
-  /** how that was corrected by what was measured: κ, and time over what others take */
+  /** measured corrections: κ, and run time relative to other workers */
   readonly kappa: number
   readonly pace: number
   readonly executions: number
-  /** expected cost of a chunk there by its terms, ByteChips; lower is leased first */
+  /** expected cost of a chunk, ByteChips; the lowest is leased first */
   readonly score: ScoreView
 }
 
 /**
- * What a job would cost and take, from live offers and reputations. Nothing is bought or reserved; bids decide. Amounts
- * are ByteChips in decimal text.
+ * A job's estimated cost and duration, from live offers and reputations. Reserves nothing; actual bids may differ.
+ * Amounts are decimal strings in ByteChips.
  */
 export interface JobPlan {
   readonly placed: boolean
   readonly chunks: ChunkCount
-  /** what a chunk takes, milliseconds */
+  /** chunk duration */
   readonly chunk: {
     readonly medianMs: number
     readonly p90Ms: number
-    /** measured on earlier jobs of the app, or the submitter's estimate; where it is unknown, 1 s stands for it */
+    /** measured on earlier jobs of the app, or estimated by the submitter; 1 s is assumed if unknown */
     readonly source: 'measured' | 'estimated' | 'unknown'
     readonly earlierJobs: number
   }
   /** workers connected, and those that match */
   readonly workers: { readonly connected: number; readonly matching: number; readonly slots: number }
-  /** runs an accepted chunk costs, checks included */
+  /** runs per accepted chunk, including verification */
   readonly executions: Band<number>
   readonly price: {
     readonly chunk: Band<string>
@@ -78,7 +78,7 @@ export interface JobPlan {
     readonly budget: string
     readonly withinBudget: boolean
   }
-  /** until the last result is verified, once the input is cut; unset while nothing is known of its chunks */
+  /** from partitioning to the last verified result; unset if the chunk duration is unknown */
   readonly eta?: PlannedTime
   readonly matching: readonly PlannedWorker[]
   readonly refused: readonly { readonly worker: string; readonly reasons: readonly Reason[] }[]
@@ -86,21 +86,21 @@ export interface JobPlan {
   readonly missing?: Missing
 }
 
-/** A wrong result, a retry or a copy of a late chunk now and then: more executions than the checks alone need. */
+/** Allowance for occasional wrong results, retries and speculative copies. */
 const MISHAPS = 1.1
-/** Chunks among strangers may need so many results until they are credible enough. */
+/** Results that a chunk may need when its workers are unproven. */
 const MOST_AMONG_STRANGERS = 4
 
-/** @param job as it would be accepted, not part of the state */
+/** @param job a scratch job that is not part of the state */
 export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, now: number): JobPlan {
   job.record.chunkCount = chunks.count
   job.record.startedAt = now
   const connected = [...state.workers.values()].filter(worker => worker.connected)
-  // bids answer the estimate that the job is announced with; pay follows the time that chunks take
+  // bids are based on the announced estimate, payment on the actual duration
   const ceiling = priceCeiling(job)
   const announced = connected.map(worker => askedPrice(state, job, worker))
   const source = learnDurations(state, job)
-  // one stands for all: what is asked is whether any could be placed
+  // one representative chunk is enough to test placement
   job.chunks.push(newChunk(0, { sha256: '', size: chunks.inputBytes }, 1))
   const turn = new Turn(state, now)
   const looked = connected.map((worker, i) => {
@@ -161,7 +161,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
   }
 }
 
-/** Takes what was measured on earlier jobs of the app for what this one will take. */
+/** Seeds the job's durations from earlier jobs of its app. */
 function learnDurations(state: CoordinatorState, job: Job): JobPlan['chunk']['source'] {
   learnFromEarlierJobs(state, job)
   const known = job.earlier?.durations.values() ?? []
@@ -199,8 +199,8 @@ function planned(turn: Turn, job: Job, worker: WorkerView, price: bigint, value:
 }
 
 /**
- * Runs for an accepted chunk, over the whole job: until a worker is proven its chunks are run by others as well, of
- * which each such run proves somebody; the rest is audited at the rate of a worker just proven.
+ * Mean runs per accepted chunk. An unproven worker's chunks are replicated, and each replica earns its worker a pass.
+ * The rest are audited at the rate of a newly proven worker.
  */
 function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], count: number): Band<number> {
   const { state, now } = turn

@@ -10,8 +10,8 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 
 /**
- * Time until a running job has its last result, milliseconds and rounded up. It follows from the length of its runs,
- * the machines it may use, and the jobs that come before it. Undefined while none of its runs was measured.
+ * Milliseconds until a running job's last result, rounded up. Based on its run times, its eligible workers and the
+ * jobs ahead of it. Undefined until a run has been measured.
  */
 export function timeLeft(state: CoordinatorState, job: Job, now: number): number | undefined {
   const runMs = measuredRuns(job)?.mean
@@ -26,7 +26,7 @@ export function timeLeft(state: CoordinatorState, job: Job, now: number): number
   return roundedUp((msBefore(state, job, now) + machineMsLeft(job)) / speed + runMs / 2)
 }
 
-/** The jobs that waited for machines at a time, and the machine time that comes before each of them. */
+/** A snapshot of the job queue, with the machine time ahead of each job. */
 interface Line {
   readonly at: number
   readonly claims: readonly Claim[]
@@ -34,7 +34,7 @@ interface Line {
 }
 
 const lines = new WeakMap<CoordinatorState, Line>()
-/** A line serves all who ask so soon after: it takes a look at every job, and one page shows a thousand of them. */
+/** Snapshots are cached: building one scans every job, and a listing may show a thousand. */
 const SHARED_MS = 1000
 
 function sharedLine(state: CoordinatorState, now: number): Line {
@@ -55,7 +55,7 @@ function sharedLine(state: CoordinatorState, now: number): Line {
 function msBefore(state: CoordinatorState, { record }: Job, now: number): number {
   const known = sharedLine(state, now).msBefore.get(record.id)
   if (known !== undefined) return known
-  // it waits only since then
+  // the job was queued after the snapshot
   lines.delete(state)
   return sharedLine(state, now).msBefore.get(record.id) ?? 0
 }
@@ -65,13 +65,13 @@ function runsLeft(job: Job, runMs: number, now: number): readonly number[] {
   return running.map(({ leasedAt }) => leftOfRun(now - leasedAt, runMs))
 }
 
-/** Machine time that these jobs take first; those that are stalled take none. */
+/** Remaining machine time of these jobs, excluding stalled ones. */
 function timeOf(state: CoordinatorState, claims: readonly Claim[]): number {
   const running = claims.filter(({ jobId }) => state.jobs.get(jobId)?.record.state === 'RUNNING')
   return running.reduce((sum, { leftMs }) => sum + leftMs, 0)
 }
 
-/** Steps of a time that is shown, by where they begin, seconds: it cannot be known better. */
+/** Rounding granularity by magnitude, in seconds, to avoid false precision. */
 const STEPS: readonly (readonly [from: number, step: number])[] = [
   [14_400, 3600],
   [3600, 900],
@@ -86,16 +86,16 @@ function roundedUp(ms: number): number {
   return Math.ceil(seconds / step) * step * 1000
 }
 
-/** How long a planned job would take to its last result, milliseconds: as likely as not, and in nine of ten cases. */
+/** A planned job's time to its last result. */
 export interface PlannedTime {
   readonly p50Ms: number
   readonly p90Ms: number
 }
 
 /**
- * The jobs before it come first, then its own runs on all workers, then the last chunk itself. In nine of ten cases no
- * chunk takes longer than nine of ten do, and no more runs are needed than it may come to.
- * @param executions runs for a chunk
+ * Sums the jobs ahead, the job's own runs across all workers, and its last chunk. The p90 uses the p90 chunk duration
+ * and the high run count.
+ * @param executions runs per chunk
  */
 export function plannedTime(
   state: CoordinatorState,
@@ -105,7 +105,7 @@ export function plannedTime(
   executions: { readonly typical: number; readonly high: number },
   now: number
 ): PlannedTime {
-  // the coordinator alone runs one chunk after the other
+  // without workers, the coordinator runs chunks sequentially
   if (workers.length === 0) return { p50Ms: count * workMs(job), p90Ms: count * p90Ms(job) }
   const speed = workers.reduce((sum, worker) => {
     const { kappa } = calibrationOf(state, job, worker.peer)
@@ -114,7 +114,7 @@ export function plannedTime(
   const { id, user, spec } = job.record
   const leftMs = count * executions.typical * workMs(job)
   const before = sharedLine(state, now).claims.filter(claim => {
-    // what other users had lately is not looked at: they are compared by what they ask for now
+    // ignores other users' recent usage and compares only current demand
     const own = {
       ...claim,
       jobId: id,

@@ -18,7 +18,7 @@ function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
 }
 
-/** A job as people see it. */
+/** The user-facing view of a job. */
 export function viewJob(state: CoordinatorState, job: Job, now: number): JobView {
   const { record } = job
   const achieved = achievedConfidence(record)
@@ -85,27 +85,27 @@ function ratePerSecond(job: Job, now: number): number {
 
 export interface MachineView {
   readonly peer: string
-  /** as its owner calls it; empty when it never said */
+  /** chosen by its owner; empty if never reported */
   readonly name: string
   readonly connected: boolean
-  /** connected, or away, since then, milliseconds since the epoch; absent when that is not known */
+  /** when it connected or went offline, milliseconds since the epoch, if known */
   readonly since?: number
   readonly platforms: readonly string[]
   readonly isolation: string
-  /** what the last bits of its results depend on; empty where it does not say */
+  /** identifies its floating-point behaviour; empty if not reported */
   readonly numericClass: string
   readonly cores: number
   readonly memoryMiB: number
   readonly diskMiB: number
-  /** models of those apps can be given */
+  /** GPU models available to apps */
   readonly gpus: readonly string[]
   readonly cpuModel: string
   readonly arch: string
-  /** benchmark of one core, 1000 for the reference; 0: not known */
+  /** single-core benchmark, 1000 for the reference machine; 0 if unknown */
   readonly speed: number
   /** bytes per second; 0: not known */
   readonly bandwidth: number
-  /** its owner's schedule ends all work then, milliseconds since the epoch */
+  /** end of its scheduled availability, milliseconds since the epoch */
   readonly freeUntil?: number
   /** price relative to the suggested tariff, per mille; 0: no offer */
   readonly priceLevel: number
@@ -114,28 +114,28 @@ export interface MachineView {
   readonly suspended?: Reason
   readonly slots: number
   readonly running: number
-  /** chunks that it has been given, and that wait for a slot */
+  /** leased chunks waiting for a slot */
   readonly queued: number
   readonly earned: string
   readonly accepted: number
   readonly strikes: number
   readonly banned: boolean
-  /** named by this coordinator's owner, and not struck */
+  /** allowlisted, and without a strike */
   readonly trusted: boolean
-  /** a machine of the coordinator's owner: its work costs nothing */
+  /** an own worker, whose work is free */
   readonly own: boolean
-  /** the operator gives it no more work */
+  /** the operator has stopped scheduling on it */
   readonly dismissed: boolean
   /** pieces of evidence against it */
   readonly evidence: number
-  /** why it takes nothing from this coordinator */
+  /** why it rejects this coordinator */
   readonly refusal?: Reason
 }
 
-/** Every worker that is connected or that the coordinator remembers anything about. */
+/** All connected or remembered workers. */
 export function viewMachines(state: CoordinatorState, now: number): readonly MachineView[] {
   const remembered = [...state.reputations.keys()].filter(name => !isHostName(name))
-  // what the owner has said of a machine can be taken back only while it is in this list
+  // a mark can be removed only from a listed machine
   const marked = [...state.ownMachines, ...state.dismissed]
   const peers = new Set([...state.workers.keys(), ...remembered, ...state.machines.keys(), ...marked])
   const evidence = new Map<string, number>()
@@ -181,20 +181,20 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
   })
 }
 
-/** A machine that worked here and is not connected. */
+/** A known worker that is offline. */
 export interface AwayMachine {
   readonly peer: string
   readonly name: string
-  /** when it was last heard of, milliseconds since the epoch */
+  /** last seen, milliseconds since the epoch */
   readonly since: number
   /** a machine of the coordinator's owner */
   readonly own: boolean
 }
 
-/** A machine that was away for longer is not missed, milliseconds. */
+/** Machines offline for longer are no longer reported. */
 const MISSED_MS = 7 * 86_400_000
 
-/** Machines that are missing: those of the coordinator's owner first, then the ones that left last. */
+/** Offline machines: own workers first, then the most recently seen. */
 export function awayMachines({ machines, workers, ownMachines }: CoordinatorState, now: number): AwayMachine[] {
   return [...machines]
     .filter(([peer, { seenAt }]) => workers.get(peer)?.connected !== true && now - seenAt < MISSED_MS)
@@ -202,12 +202,12 @@ export function awayMachines({ machines, workers, ownMachines }: CoordinatorStat
     .sort((a, b) => Number(b.own) - Number(a.own) || b.since - a.since)
 }
 
-/** All that is held against one machine: what it was struck for, and the evidence, which others can check. */
+/** A machine's strikes, with independently verifiable evidence. */
 export interface MachineRecord {
   readonly machine: MachineView
   /** by app: verified results since the last strike */
   readonly passes: Readonly<Record<string, number>>
-  /** how its chunks turn out against what is expected of them, over all and by app */
+  /** measured versus expected durations, overall and by app */
   readonly calibration?: Calibrations
   readonly incidents: readonly Incident[]
   readonly evidence: readonly Evidence[]
@@ -229,7 +229,7 @@ export function viewMachine(state: CoordinatorState, peer: string, now: number):
   }
 }
 
-/** Incidents and pieces of evidence shown of one machine; the latest. */
+/** Only a machine's most recent incidents and evidence are listed. */
 const MOST_SHOWN = 1000
 
 function evidenceAgainst(state: CoordinatorState, peer: string): readonly Evidence[] {
@@ -238,24 +238,24 @@ function evidenceAgainst(state: CoordinatorState, peer: string): readonly Eviden
   )
 }
 
-/** What was paid to one worker and how far it agrees; amounts are ByteChips in decimal text. */
+/** Payments to a worker and its acknowledgements. Amounts are decimal strings in ByteChips. */
 export interface WorkerAccount {
   readonly worker: string
   readonly connected: boolean
   /** posted to it in the ledger */
   readonly paid: string
-  /** of that, in receipts */
+  /** the part covered by receipts */
   readonly receipted: string
   /** number of the last receipt */
   readonly seq: number
-  /** what it has countersigned, and up to which number */
+  /** countersigned amount and sequence number */
   readonly acknowledged: string
   readonly acknowledgedSeq: number
-  /** holds verified or leased and not settled yet */
+  /** unsettled holds */
   readonly pending: string
   readonly settleAsked: boolean
   readonly refusal?: Reason
-  /** a receipt it has shown that the ledger does not know */
+  /** a receipt that it presented and the ledger lacks */
   readonly ahead?: { readonly seq: number; readonly receipted: string }
 }
 

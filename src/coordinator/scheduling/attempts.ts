@@ -30,7 +30,7 @@ import { attemptsWanted } from './eligibility.ts'
 import { earnLeases } from './leases-in-vain.ts'
 import { reputationOf } from '../../verification/trust.ts'
 
-/** The attempt a message speaks of, if it is this worker's and still open: anything else is stale. */
+/** Finds an open attempt of this worker. A message about any other is stale. */
 export function findAttempt(state: CoordinatorState, worker: string, id: AttemptId | undefined): Found | undefined {
   if (id === undefined) return undefined
   const job = state.jobs.get(id.jobId)
@@ -41,9 +41,8 @@ export function findAttempt(state: CoordinatorState, worker: string, id: Attempt
 }
 
 /**
- * Ends an open attempt without pay. Its hold is voided in this turn's batch, the worker is told, and the chunk is
- * offered again if it still needs a result.
- * @param evidence shows the worker why its result was rejected
+ * Ends an open attempt unpaid: voids its hold, notifies the worker and requeues the chunk if needed.
+ * @param evidence sent to the worker to justify a rejection
  */
 export function endAttempt(
   turn: Turn,
@@ -58,16 +57,16 @@ export function endAttempt(
   if (attempt.commitment === undefined) attempt.endedAt ??= turn.now
   become<EndedAttempt>(attempt, id, { state: to, reason: why, ...(retryAtMs === undefined ? {} : { retryAtMs }) })
   if (attempt.result?.files !== undefined) {
-    // strangers can make each list one of tens of megabytes
+    // an untrusted worker's list can take tens of megabytes
     if (turn.state.longLists.delete(attempt.result)) turn.write(LONG_LISTS.delete([id.jobId, id.chunk, id.epoch]))
     delete attempt.result.files
   }
   const value = attempt.result?.value
-  // its files would stay on the disk for as long as its worker sends a byte now and then
+  // a trickling transfer would otherwise pin its files on disk
   if (value !== undefined && holdersOf(chunk, value).length === 0)
     turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
-  // liars could have checks drawn for a result that they can take back, and lie where these fell on accomplices.
-  // Not while another is left: they would undo the checks of a right one again and again
+  // Colluders could trigger draws with a result that they then withdraw, and cheat where accomplices were drawn. Keep
+  // the checks while another result remains, or they could repeatedly void those of a correct one.
   if (value !== undefined && firstResults(chunk).length === 0) forgetChecks(chunk)
   if (attempt.holdId !== '') {
     turn.book({
@@ -82,7 +81,7 @@ export function endAttempt(
     })
   }
   freePlace(turn, found)
-  // the app or other workers may be the cause, and that happens only a few times to a chunk
+  // refund the lease: the app or other workers may be at fault, and this is bounded per chunk
   if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
     earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
@@ -110,12 +109,12 @@ function recallReason(why: Reason): Reason {
   return why.code === 'NOT_DETERMINISTIC' ? reason('JOB_ENDED', why.text) : why
 }
 
-/** Ends an attempt that is not needed any more: others have decided its chunk. */
+/** Recalls an attempt whose chunk was decided by others. */
 export function endUnneeded(turn: Turn, found: Found): void {
   endAttempt(turn, found, 'RECALLED', reason('SUPERSEDED', 'the chunk was decided by other results'))
 }
 
-/** The attempt no longer takes a place at its worker. */
+/** Releases the attempt's slot at its worker. */
 export function freePlace(turn: Turn, found: Found): void {
   const key = attemptKey(idOf(found))
   const worker = turn.state.workers.get(found.attempt.worker)
@@ -128,9 +127,9 @@ export function freePlace(turn: Turn, found: Found): void {
   }
 }
 
-/** Attempts that say nothing of their chunk, kept in its record. */
+/** Uninformative attempts kept in a chunk's record. */
 const MOST_IDLE = 8
-/** Besides declining: to come back without it, to show no result or one that cannot be had, to be sent away. */
+/** Like a decline, these outcomes say nothing about the chunk. */
 const IDLE: readonly ReasonCode[] = [
   'LEASE_LOST',
   'BAD_REVEAL',
@@ -140,11 +139,11 @@ const IDLE: readonly ReasonCode[] = [
 ]
 
 /**
- * These cost a stranger with new keys nothing. They must not let the record of a chunk grow, which is written whole at
- * each change, nor wear the chunk out.
+ * Such attempts are free for a Sybil attacker. They must neither grow the chunk's record, which is rewritten on every
+ * change, nor exhaust its retries.
  */
 function forgetIdle(chunk: Chunk): void {
-  // `retryLater` counts those with a time to retry, and a host has few
+  // keep those with a retry time: `retryLater` counts them, and they are bounded per host
   const idle = attemptsIn(chunk, 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED').filter(
     ({ state, reason, retryAtMs }) => state === 'DECLINED' || (IDLE.includes(reason.code) && retryAtMs === undefined)
   )
@@ -153,22 +152,19 @@ function forgetIdle(chunk: Chunk): void {
   chunk.attempts = chunk.attempts.filter(attempt => !forgotten.has(attempt))
 }
 
-/** Workers kept from a chunk, the latest ones: with new keys strangers can decline it any number of times. */
+/** Bounds a chunk's exclusion list, since peers with fresh keys can decline it indefinitely. */
 const MOST_EXCLUDED = 256
 
-/** The worker does not get this chunk again. */
+/** Bars the worker from this chunk. */
 export function exclude(chunk: Chunk, worker: string): void {
   if (!chunk.excluded.includes(worker)) chunk.excluded = [...chunk.excluded, worker].slice(-MOST_EXCLUDED)
 }
 
-/** Times one worker, or the strangers of one host, may have one chunk again after content did not get through. */
+/** Retries of a chunk after failed transfers, per worker or untrusted host. */
 const MOST_RETRIES = 3
-/** The waits before that. */
 const RETRY_LATER: Backoff = { firstMs: 5_000, mostMs: 300_000 }
 
-/**
- * Ends an attempt because content did not get through. Its worker is not to blame and may have the chunk again later.
- */
+/** Ends an attempt after a failed transfer. The worker is not at fault and may retry after a backoff. */
 export function retryLater(turn: Turn, found: Found, to: 'EXPIRED' | 'FAILED', why: Reason): void {
   const { chunk, attempt } = found
   const before = chunk.attempts.filter(
@@ -182,18 +178,18 @@ export function retryLater(turn: Turn, found: Found, to: 'EXPIRED' | 'FAILED', w
   endAttempt(turn, found, to, why, mayRetry ? { retryAtMs: turn.now + backoff(RETRY_LATER, before + 1, 0.5) } : {})
 }
 
-/** Results a chunk needs at first: one until its first worker is known, unless the submitter set a number. */
+/** Initial quorum: the requested replica count, or 1 until the first worker is known. */
 export function firstQuorum(job: Job): number {
   return fixedReplicas(job) ?? 1
 }
 
-/** The chunk as one that waits for its first attempt, with the job's present app. */
+/** A fresh copy of the chunk for the job's current app. */
 export function restarted(job: Job, { index, input, epoch }: Chunk): Chunk {
   const app = appPlace(job.record.spec)
   return { ...newChunk(index, input, firstQuorum(job)), epoch, ...(app === 0 ? {} : { app }) }
 }
 
-/** Puts a chunk where its attempts say it belongs. */
+/** Updates a chunk's state and the job's indexes from its attempts. */
 export function requeue(turn: Turn, job: Job, chunk: Chunk): void {
   turn.saveChunk(job, chunk)
   if (chunk.state === 'DECIDED' || chunk.state === 'FAILED' || chunk.state === 'VERIFIED') return
@@ -210,8 +206,8 @@ export function setChunkState(job: Job, chunk: Chunk, to: ChunkState): void {
 }
 
 /**
- * Has the coordinator run a chunk itself that workers do not get done: strangers could say, or show, that of any chunk.
- * False where it cannot.
+ * Falls back to a reference run for a chunk that workers fail, since untrusted workers can fake failures. Returns
+ * false if the coordinator cannot run it.
  */
 export function runHereInstead(turn: Turn, job: Job, chunk: Chunk): boolean {
   if (!canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
@@ -221,7 +217,7 @@ export function runHereInstead(turn: Turn, job: Job, chunk: Chunk): boolean {
   return true
 }
 
-/** Gives a chunk up: none of its results counts. */
+/** Fails a chunk and discards all its results. */
 export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, message: string): void {
   if (chunk.state !== 'PENDING' && chunk.state !== 'ACTIVE') return
   for (const attempt of openAttempts(chunk))
@@ -244,17 +240,17 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   turn.saveChunk(job, chunk)
 }
 
-/** The way from a failed chunk to a whole result, as commands to copy; DIR is the folder of the app. */
+/** Commands for debugging and retrying a failed chunk. DIR is the app's directory. */
 function mendingSteps(id: string, chunk: number): string {
   return [
-    'see what the app printed, try the mended app on this chunk, then run only what is missing:',
+    'see what the app printed, try the fixed app on this chunk, then run only what is missing:',
     `nightshift job logs ${id} --chunk ${chunk}`,
     `nightshift app test DIR --chunk ${id}/${chunk}`,
     `nightshift job retry ${id} --app DIR`
   ].join('\n    ')
 }
 
-/** Tells a worker that its result counts, and what it is owed. */
+/** Notifies a worker that its result was accepted, and of the amount owed. */
 export function tellAccepted(turn: Turn, found: Found): void {
   turn.sendWithNext(found.attempt.worker, {
     verdict: {
@@ -266,7 +262,7 @@ export function tellAccepted(turn: Turn, found: Found): void {
   })
 }
 
-/** A node failed by its own fault. An app can make any node fail, so that all jobs of one member count as one. */
+/** Records a failure of the node itself. All of a member's jobs count as one, since an app can make any node fail. */
 export function noteNodeFailure(turn: Turn, { record: { id, user } }: Job, worker: string): void {
   const where = user === turn.state.config.user ? id : `user:${user}`
   turn.saveReputation(withNodeFailure(reputationOf(turn.state, worker), where, turn.now))

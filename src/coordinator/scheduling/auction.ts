@@ -25,16 +25,16 @@ import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, pendingChunks } from './work-left.ts'
 
-/** Bids hold this long at most, whatever they say. */
+/** Caps the validity that a bid declares. */
 const MAX_BID_MS = 60_000
 
-/** Closes the job's auction round when its time is over, and opens another one while chunks lack workers. */
+/** Closes the job's auction round when it is due, and opens another while chunks need workers. */
 export function runAuction(turn: Turn, job: Job): void {
   if (job.round !== undefined && roundIsOver(job.round, turn.now)) endRound(turn, job)
   if (job.round !== undefined || turn.now < job.nextRoundAt) return
   dropStaleAwards(turn, job)
   const pending = pendingChunks(job)
-  // a job with nothing left to lease may still need a copy of a late chunk
+  // a fully leased job may still need a speculative copy
   if (pending === 0 && job.active.size === 0) return
   const asked: string[] = []
   for (const worker of turn.state.workers.values()) {
@@ -52,15 +52,15 @@ export function runAuction(turn: Turn, job: Job): void {
   for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
 }
 
-/** Workers tell members apart by the beginning of a signature: from a hash they could guess the name. */
+/** Identifies a member to workers by a signature prefix. A plain hash would allow guessing the name. */
 function whoseJob({ config, signer }: CoordinatorState, { record: { user, spec } }: Job) {
   if (user !== config.user) return { member: signDocument('member', user, signer).slice(0, 16) }
   return spec.app.isMembersContainer === true ? { isMembersContainer: true } : {}
 }
 
 /**
- * Where the most that a chunk may cost does not grow with its time, a coalition must not say how long that is: it would
- * sleep until all others are too dear.
+ * If the price ceiling does not scale with duration, colluders must not control the announced duration: they would
+ * sleep until honest workers are priced out.
  */
 function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly string[]): number {
   if (priceCeiling(job) < job.record.maxPrice) return workMs(job)
@@ -118,7 +118,7 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
   explainRefusal(turn, job, worker)
 }
 
-/** At once: one that is left out counts among the hosts, and any stranger can put the end of the round off. */
+/** Records a refusal immediately: excluded workers count as hosts, and any bidder can delay the end of the round. */
 function explainRefusal({ state }: Turn, job: Job, worker: string): void {
   const why = job.round?.refusals.get(worker)
   if (why !== undefined) explain(state, job, worker, [why])
@@ -149,7 +149,7 @@ function slotsBid(round: Round): number {
 
 function endRound(turn: Turn, job: Job): void {
   if (job.round === undefined) return
-  // what is kept of a worker is deleted when it leaves, and so was that of one that left during the round
+  // do not recreate state for workers that left during the round
   const isHere = (worker: string): boolean => turn.state.workers.get(worker)?.connected === true
   const value = valuePerMs(job, job.awards.slots + slotsBid(job.round), turn.now)
   const { ranking, refusals, outcomes } = closeRound(
@@ -160,7 +160,7 @@ function endRound(turn: Turn, job: Job): void {
   for (const bid of ranking) {
     const { offer, rejection } = turn.state.workers.get(bid.worker) ?? {}
     if (rejection !== undefined) explain(turn.state, job, bid.worker, [rejection])
-    // without an offer it has no numeric class: it could join any chunk, and take it where only accomplices check it
+    // without an offer it has no numeric class, so it could join any chunk and move it to a class of accomplices
     if (offer === undefined) continue
     job.awards.set(bid.worker, { ...bid, estimatedMs: job.announcedMs })
     job.extraAwards.delete(bid.worker)
@@ -172,7 +172,7 @@ function endRound(turn: Turn, job: Job): void {
     job.outcomes.set(worker, outcome)
     turn.send(worker, { roundResult: roundResultOf(job, outcome) })
   }
-  // later, those that never answer would be waited for again and again
+  // first round only, or workers that never respond would be awaited repeatedly
   const silent = job.roundNumber === 1 ? job.round.waiting : []
   delete job.round
   countHosts(turn, job, silent)
@@ -183,10 +183,10 @@ const WHAT: Readonly<Record<ScoreTerm, string>> = {
   price: 'its price is higher',
   time: 'a chunk is expected to take longer here',
   failure: 'more attempts are expected to fail here',
-  executions: 'its results need more runs of others to be believed'
+  executions: 'its results need more verification runs'
 }
 
-/** Tells a bidder at the end of the round on which term it lost, and by how much. */
+/** The round result for a bidder, including the term on which it lost and by how much. */
 export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
   const told = { jobId: job.record.id, round: job.roundNumber, outcome: 'won', term: '', byUnits: 0n, byPerMille: 0 }
   switch (outcome.kind) {
@@ -237,7 +237,7 @@ function tooLate(job: Job, round: number): RoundResult {
   }
 }
 
-/** The most a message may say. */
+/** Protocol limit. */
 const MOST_PER_MILLE = 1_000_000
 
 function percent(perMille: number): string {

@@ -13,12 +13,12 @@ import { noLeaseLeft } from './leases-in-vain.ts'
 import { isFreeWithin, isFull } from './work-left.ts'
 
 /**
- * Leases of this job that the worker may still take: prefetch depth times slots, less what it has of the job. It gets
- * none while it has other work that keeps it busy for longer than a lease needs to get there.
+ * A worker's remaining capacity for this job: prefetch depth times slots, minus its leases of the job. Zero while its
+ * queue outlasts the time to deliver a lease.
  */
 export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerView): number {
   const { inFlight } = worker
-  // a chunk that was begun may need the results of others, and takes no further place
+  // further attempts of a started chunk do not count against the parallelism limit
   if (isFull(job) && job.wanting.size === 0) return 0
   if (noLeaseLeft(turn.state, job, worker, turn.now) !== undefined) return 0
   if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
@@ -38,15 +38,15 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
 }
 
 /**
- * Leases whose inputs fit the disk that a worker offers; a coordinator of others gets half of that. The worker would
- * decline more, lose its award each time, and then have to pause.
+ * Leases whose inputs fit the offered disk, of which a third-party coordinator gets half. The worker would decline
+ * more, lose its award and end up in backoff.
  */
 function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
   const room = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
   return Math.max(1, Math.floor(room / Math.max(1, nextInputBytes(job))))
 }
 
-/** Chunks wait at a worker for about so long at most. There they would be in the way of a job that comes later. */
+/** Approximate limit on queueing at a worker, so that prefetched chunks do not block later jobs. */
 const MOST_AHEAD_MS = 500
 
 function isFreeSoon({ state, now }: Turn, job: Job, worker: WorkerView): boolean {

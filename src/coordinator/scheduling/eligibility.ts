@@ -5,8 +5,8 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { fitsClassOf } from '../../verification/comparability.ts'
 
 /**
- * True when this worker may be leased this chunk now. It did not have it before, no other of its host has it or failed
- * on it, its result would compare with those there are, and neither has to wait after a failure.
+ * Whether the worker may lease this chunk now: it has not run it, no worker on its host holds or failed it, its
+ * numeric class fits, and neither is in backoff.
  */
 export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number): boolean {
   const { peer, network } = worker
@@ -21,25 +21,24 @@ export function mayRun(job: Job, chunk: Chunk, worker: WorkerView, now: number):
   )
 }
 
-/** With many keys one host could say many times that the app fails, have all results of a chunk, or be paid twice. */
+/** Sybil protection: one host must not report a failure repeatedly, supply all results, or be paid twice. */
 function countsForHost(attempt: Attempt): boolean {
   return attemptIsOpen(attempt.state) || attempt.state === 'FAILED' || isPaid(attempt)
 }
 
-/** True while this attempt keeps its own worker from having the chunk again. */
+/** Whether this attempt bars its worker from leasing the chunk again. */
 function blocks(attempt: Attempt, now: number): boolean {
   if ('retryAtMs' in attempt && attempt.retryAtMs !== undefined) return attempt.retryAtMs > now
   return attempt.state !== 'EXPIRED' && attempt.state !== 'DECLINED' && attempt.state !== 'RECALLED'
 }
 
-/** Workers that have an award of the job. */
 export function awardedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.awards.keys()].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
 }
 
 /**
- * These, and those that are asked for a new bid just now. The awards of many end together, and for a moment a coalition
- * would be alone.
+ * Awarded workers plus those in the current round. Many awards expire together, which would briefly leave only
+ * colluders.
  */
 export function participants(state: CoordinatorState, job: Job): readonly WorkerView[] {
   const { round } = job
@@ -53,7 +52,7 @@ export function canBeTaken(state: CoordinatorState, job: Job, chunk: Chunk): boo
   return awardedWorkers(state, job).some(worker => worker.connected && mayRun(job, chunk, worker, Infinity))
 }
 
-/** How many more attempts a chunk needs out, beyond those open. One trusted attempt, or one to come, is enough. */
+/** Attempts that a chunk needs beyond its open ones. One trusted attempt, open or planned, suffices. */
 export function attemptsWanted(chunk: Chunk): number {
   if ((chunk.state !== 'PENDING' && chunk.state !== 'ACTIVE') || chunk.audit === 'trusted') return 0
   const open = openAttempts(chunk)

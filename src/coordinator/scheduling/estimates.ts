@@ -16,50 +16,50 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isNamed, reputationOf } from '../../verification/trust.ts'
 
-/** Measured durations are used from so many on; before, the submitter's estimate. */
+/** Samples needed before measurements replace the submitter's estimate. */
 export const ENOUGH_DURATIONS = 5
-/** A chunk counts as this long until something is said or measured, seconds. */
+/** Chunk duration without an estimate or measurement. */
 const UNKNOWN_S = 1
-/** Advertised speeds count up to this factor, either way: they only help until there are measurements. */
+/** Clamps the effect of advertised speeds, which are used only until there are measurements. */
 const MOST_ADVERTISED = 4
 
-/** The time a chunk of this job takes, milliseconds: measured, or the submitter's estimate before there are figures. */
+/** Chunk duration: the measured median, or the submitter's estimate until there are enough samples. */
 export function workMs(job: Job): number {
   return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.value)) : estimatedMs(job)
 }
 
-/** The time a chunk takes by the word of its submitter, milliseconds. */
+/** The submitter's estimate of the chunk duration. */
 export function estimatedMs({ record }: Job): number {
   return Math.ceil((record.spec.config.estimate ?? UNKNOWN_S) * 1000)
 }
 
-/** The time that nine of ten chunks of this job stay below, milliseconds. */
+/** 90th percentile of the chunk duration. */
 export function p90Ms(job: Job): number {
   return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
 }
 
 /**
- * The last time of a chunk at the hosts of these workers, quickest first. Those that have left do not count: liars that
- * come back from other hosts would soon be most.
+ * The latest chunk duration of each of these workers' hosts, ascending. Departed hosts are ignored, or attackers could
+ * gain a majority by changing address.
  */
 export function timesShown({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
   const hosts = new Set(workers.map(hostOf))
   return [...hosts].flatMap(host => hostMs.get(host) ?? []).sort((a, b) => a - b)
 }
 
-/** How long a chunk takes, as far as that is not for a coalition among these workers to say. */
+/** A typical chunk duration that colluders among these workers cannot lower. */
 export function usualMsOf(job: Job, workers: readonly WorkerView[]): number | undefined {
   const shown = timesShown(job, workers)
-  // the quickest may all be of a coalition; the next one took no less than an honest host
+  // the fastest may all collude; the next took at least as long as an honest host
   return shown[Math.floor(Math.max(shown.length / 2, COALITION * independentAmong(workers)))]
 }
 
-/** A job asks about each worker in a turn, and an answer takes a look at all of them. */
+/** Per-turn cache: the value is needed for each worker, and computing it scans all workers. */
 const lastVouched = new WeakMap<Job, { readonly at: number; readonly ms: number }>()
 
 /**
- * The longest time of a chunk that its submitter, a named worker, or more hosts than may cheat together vouch for,
- * milliseconds. One stranger never does.
+ * The longest chunk duration backed by the submitter, an allowlisted worker, or more hosts than can collude. One
+ * untrusted host never suffices.
  */
 export function longestVouchedMs(state: CoordinatorState, job: Job, now: number): number {
   const last = lastVouched.get(job)
@@ -76,7 +76,7 @@ export function calibrationOf(state: CoordinatorState, job: Job, worker: string)
   return calibrationFor(state.reputations.get(worker)?.calibration, job.appClass)
 }
 
-/** The time this worker takes where others take 1: as measured, else as it advertises. */
+/** Run time relative to other workers: measured, or else advertised. */
 export function paceOf(state: CoordinatorState, job: Job, worker: WorkerView): number {
   const { samples, pace } = calibrationOf(state, job, worker.peer)
   if (samples > 0) return pace
@@ -95,8 +95,8 @@ function usualSpeed(state: CoordinatorState): number {
 }
 
 /**
- * The time the next chunk of this job would take at a worker.
- * @param inputBytes of the chunk, or of the first one while it is not known which
+ * Estimates the job's next chunk on a worker.
+ * @param inputBytes size of that chunk, or of the first if it is not yet chosen
  */
 export function estimateOf(state: CoordinatorState, job: Job, worker: WorkerView, inputBytes: number): Estimate {
   const image = job.record.spec.images?.[job.record.spec.app.hash]
@@ -124,7 +124,7 @@ export function valuePerMs(job: Job, slots: number, now: number): number {
   )
 }
 
-/** Time that the input of the job's next chunk takes to get to a worker; 0 while its bandwidth is not known. */
+/** Transfer time of the next chunk's input; 0 if the bandwidth is unknown. */
 export function transferMs(job: Job, { offer }: WorkerView): number {
   const bandwidth = offer?.bandwidth ?? 0
   return bandwidth > 0 ? (nextInputBytes(job) / bandwidth) * 1000 : 0
@@ -134,7 +134,7 @@ export function nextInputBytes(job: Job): number {
   return job.chunks[Math.min(job.freshFrom, job.chunks.length - 1)]?.input.size ?? 0
 }
 
-/** Compares the time of a finished lease with the estimate, and remembers it for the next ones. */
+/** Updates a worker's calibration from a finished lease. */
 export function calibrate(turn: Turn, job: Job, attempt: Attempt, actualMs: number, ranMs: number): void {
   if (job.durations.count === 0) return
   const reputation = reputationOf(turn.state, attempt.worker)

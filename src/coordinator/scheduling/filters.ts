@@ -32,15 +32,15 @@ function rejectIf(why: Reason | undefined): readonly Reason[] {
 
 export const DISMISSAL = reason(
   'DISMISSED',
-  'the operator gives it no more work: "nightshift node dismiss PEER --remove" takes that back'
+  'dismissed by the operator; undo with "nightshift node dismiss PEER --remove"'
 )
 
 export const FULL = reason(
   'COORDINATOR_FULL',
-  'the disk of the coordinator has no room for results: free some space there, and it goes on by itself'
+  'the coordinator has no disk space for results: free some space, and the job resumes automatically'
 )
 
-/** Why this coordinator gives out no work at all; undefined when it does. */
+/** Why the coordinator leases nothing at all, if so. */
 export function whyClosed(state: CoordinatorState): Reason | undefined {
   return behindReason(state) ?? (state.isFull === true ? FULL : undefined)
 }
@@ -50,11 +50,12 @@ export const coordinatorOpen: WorkerFilter = ({ state }) => rejectIf(whyClosed(s
 export const notDismissed: WorkerFilter = ({ state, worker }) => (state.dismissed.has(worker.peer) ? [DISMISSAL] : PASS)
 
 export const workerAvailable: WorkerFilter = ({ state, job, worker, now }) => {
-  // who says that it waits for its pay counts among the hosts of the job, which one that it is not for must not
+  // trust comes first: a worker that claims to await payment counts as a host of the job, which an ineligible one must
+  // not
   const ownWord = (why: Reason): Reason => trustObstacle(state, job, worker.peer, now) ?? why
   if (worker.rejection !== undefined) return [ownWord(worker.rejection)]
   if (worker.offer === undefined) return [reason('NO_ANSWER', 'has not sent an offer yet')]
-  // each payment writes down again all that is in no receipt yet
+  // each payment rewrites everything not yet covered by a receipt
   if ((state.channels.get(worker.peer)?.owed.length ?? 0) >= MAX_COVERS)
     return [reason('NO_ANSWER', 'has not acknowledged its receipts')]
   if (worker.offer.suspended !== undefined) return [ownWord(worker.offer.suspended)]
@@ -110,7 +111,7 @@ export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => 
     why.push(
       reason(
         'NUMERIC_CLASS_DIFFERS',
-        'results of the app compare only within one numeric class, and this machine does not say which is its own'
+        'results of the app compare only within one numeric class, and this machine reports none'
       )
     )
   }
@@ -118,12 +119,12 @@ export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => 
 }
 
 /**
- * A machine needs no more free time than so many chunks take. A stranger can sleep on one, and the app of a member make
- * machines look slow: those that are left out for it get no chunk with which to put that right.
+ * Caps the required free time, in chunk durations. A malicious worker or app can inflate measurements, and excluded
+ * machines get no chunk to correct them.
  */
 const MOST_CHUNK_TIMES = 10
 
-/** A machine whose owner takes it back before nine of ten chunks would be done there. */
+/** Rejects a machine whose availability ends within the p90 chunk duration. */
 function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
   const until = worker.offer?.freeUntil
   if (until === undefined) return []

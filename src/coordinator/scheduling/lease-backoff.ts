@@ -3,14 +3,12 @@ import { backoff, type Backoff } from '../../util/backoff.ts'
 import type { Expiries, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 
-/** After so many expiries in a row a worker gets nothing of the job for a while. */
+/** Consecutive expiries after which a worker enters backoff for the job. */
 const MOST_IN_A_ROW = 3
-/** The pause after that expiry and those that follow. */
 const PAUSE: Backoff = { firstMs: 60_000, mostMs: 3_600_000 }
 
 /**
- * A lease ended without a word of its worker, or the worker came back without it. Leases that end so in one turn count
- * as one expiry: a worker that loses its connection, or is restarted, loses all.
+ * Records an expired or lost lease. All in one turn count as one, since a disconnect or restart loses them together.
  */
 export function noteExpiry(turn: Turn, job: Job, worker: string, pauses = PAUSE): void {
   const before = job.expiries.get(worker)
@@ -21,29 +19,29 @@ export function noteExpiry(turn: Turn, job: Job, worker: string, pauses = PAUSE)
   if (pause > 0) job.awards.delete(worker)
 }
 
-/** The pause of a worker that gave leases back: it may be busy with the work of others. */
+/** Shorter backoff for declined leases: the worker may just be busy elsewhere. */
 const SHORT_PAUSE: Backoff = { firstMs: 30_000, mostMs: 30_000 }
-/** Leases that are given back within this time count as one. */
+/** Declines within this window count as one. */
 const TOGETHER_MS = 1000
 
-/** A worker gave a lease back. To take leases and give them back costs a stranger nothing, and fills the journal. */
+/** Records a declined lease. Taking and declining leases is free for an attacker, and fills the journal. */
 export function noteReturn(turn: Turn, job: Job, worker: string): void {
   if (turn.now - (job.expiries.get(worker)?.lastAt ?? -Infinity) >= TOGETHER_MS)
     noteExpiry(turn, job, worker, SHORT_PAUSE)
 }
 
-/** Why a worker gets nothing of the job for now; undefined when it may. */
+/** The reason, if the worker is in backoff for this job. */
 export function pausedBecause({ expiries }: Job, worker: string, now: number): Reason | undefined {
   const found = expiries.get(worker)
   if (!isOnTrial(found) || found.until <= now) return undefined
   return reason(
     'LEASES_EXPIRED',
-    `it took ${found.inARow} leases of this job in a row and came to no result: ` +
-      `it may have one again in ${Math.ceil((found.until - now) / 1000)} s`
+    `it took ${found.inARow} leases of this job in a row without a result: ` +
+      `it is eligible again in ${Math.ceil((found.until - now) / 1000)} s`
   )
 }
 
-/** Until it comes to a result, a worker that was paused gets one lease at a time. */
+/** After a backoff, a worker gets one lease at a time until it delivers a result. */
 export function isOnTrial(expiries: Expiries | undefined): expiries is Expiries {
   return expiries !== undefined && expiries.inARow >= MOST_IN_A_ROW
 }

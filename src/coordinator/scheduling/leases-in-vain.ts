@@ -6,12 +6,12 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { isNamed } from '../../verification/trust.ts'
 
-// Each lease of a stranger stays in the journal for good, and to end it without a result costs a new key nothing. So
-// leases are earned by results, and the keys of a host share the few that are not.
+// Every lease to an untrusted worker grows the journal permanently, and wasting one costs a fresh key nothing. So
+// results earn leases, and unearned leases are rate-limited per host.
 
-/** Leases of one job that a host gets without having earned them. */
+/** Rate limit of unearned leases, per host and job. */
 const UNEARNED = LIMITS.unearnedLeaseRate
-/** Leases that a worker earns by an accepted result. */
+/** Leases earned per accepted result. */
 export const LEASES_FOR_RESULT = 4
 
 export function earnLeases({ earnedLeases }: Job, worker: string, count: number): void {
@@ -22,7 +22,7 @@ function hasEarnedLeases({ earnedLeases }: Job, worker: string): boolean {
   return (earnedLeases.get(worker) ?? 0) > 0
 }
 
-/** Counts a lease. The award of a worker ends with the last one that it may have. */
+/** Charges one lease, and ends the worker's award if its quota is exhausted. */
 export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): void {
   const { peer } = worker
   if (isNamed(state, peer)) return
@@ -31,12 +31,12 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(peer)
 }
 
-/** What a result costs that was wrong, or that the result checker could not read: it may have taken minutes here. */
+/** Penalty for a wrong or unreadable result, which may have taken minutes to check. */
 const REFUSED_LEASES = 60
-/** What its host pays where its worker has not earned that. Two wrong results ban a key: a third is of another. */
+/** Charged to the host if the worker cannot cover it. Two wrong results ban a key, so a third means another key. */
 const REFUSED_OF_HOST = { no: UNEARNED.atOnce / 2.5, failed: Infinity } as const
 
-/** @returns false when neither its worker nor its host can pay: that has no lease left for five minutes then */
+/** @returns false if neither worker nor host can cover the penalty; the host then gets no lease for five minutes */
 export function payForRefused({ state, now }: Turn, job: Job, attempt: Attempt, verdict: 'no' | 'failed'): boolean {
   const { worker } = attempt
   if (isNamed(state, worker)) return true
@@ -49,11 +49,11 @@ export function payForRefused({ state, now }: Turn, job: Job, attempt: Attempt, 
 
 const USED_UP = reason(
   'LEASES_EXPIRED',
-  `its host took ${UNEARNED.atOnce} leases of this job that have come to no result, or gave some that were ` +
-    `wrong or could not be read: it may have one every ${1 / UNEARNED.perSecond} s, and more for each result`
+  `its host took ${UNEARNED.atOnce} leases of this job without a result, or returned results that were ` +
+    `wrong or unreadable: it is limited to one every ${1 / UNEARNED.perSecond} s, and more for each result`
 )
 
-/** Why a worker gets no lease of the job for now; undefined when it may. */
+/** The reason, if the worker's lease quota for this job is exhausted. */
 export function noLeaseLeft(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Reason | undefined {
   const { peer } = worker
   const isUsedUp = job.unearnedLeases.isExceeded(hostOf(worker), now)

@@ -30,7 +30,7 @@ import { lineOf } from './work-left.ts'
 /** A job that could lease chunks in this turn. */
 interface Lessor extends WaitingJob {
   readonly job: Job
-  /** awards of workers that had room when last looked at */
+  /** awards whose workers had capacity at the last check */
   readonly open: Award[]
   /** see `decisiveClasses` */
   readonly classes: () => ReadonlySet<string>
@@ -41,12 +41,12 @@ interface Lessor extends WaitingJob {
   readonly costs: Map<string, number>
 }
 
-/** Leases given in one turn: thousands would keep all else waiting. The rest follows with the next turn. */
+/** Keeps turns short. Remaining chunks are leased in the next turn. */
 const MOST_IN_A_TURN = 256
 
 /**
- * Leases chunks to workers that have an award. Jobs take turns at what is free, and each chunk goes to the best of
- * three workers with room for it, drawn by lot.
+ * Leases chunks to awarded workers. Jobs share free capacity fairly, and each chunk goes to the best of three randomly
+ * sampled workers.
  */
 export function leaseChunks(turn: Turn): void {
   const { jobs, jobQueue } = turn.state
@@ -70,15 +70,15 @@ export function leaseChunks(turn: Turn): void {
   }
 }
 
-/** The awards of workers that have room, and that a chunk of the job waits for. */
+/** Awards of workers that have capacity and were drawn to verify a chunk. */
 function drawnAwards({ job, open }: Lessor): readonly Award[] {
   const drawn = new Set([...job.secondWorkers.values()].map(({ peer }) => peer))
   return open.filter(({ worker }) => drawn.has(worker))
 }
 
 /**
- * Gives a proven worker the check that it was drawn for, ahead of the line: else other jobs keep it busy until it is
- * passed over, which costs another run. Not a newcomer: most of its runs are checks, and the first job would wait.
+ * Leases a proven worker its drawn check ahead of the job queue. Otherwise other jobs keep it busy until it is
+ * skipped, which costs another run. Unproven workers mostly run checks, so they would starve the first job.
  */
 function leaseCheck(turn: Turn, { job, proven }: Lessor, award: Award): boolean {
   const worker = turn.state.workers.get(award.worker)
@@ -93,7 +93,7 @@ function lessorOf(turn: Turn, job: Job): Lessor | undefined {
   let open = findOpen()
   if (open.length === 0 && findMoney(turn, job)) open = findOpen()
   if (open.length === 0) return undefined
-  // strangers may have gone since the last tick, and liars need no longer than until the next
+  // recount now: hosts may have left since the last tick, and colluders need less than a tick
   if (job.record.mostHosts !== undefined) countHosts(turn, job)
   const classes = once(() => decisiveClasses(turn, job))
   if (!open.some(({ worker }) => decidesItsClass(turn, job, worker)) && classes().size === 0) return undefined
@@ -133,7 +133,7 @@ function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Les
       costs.delete(award.worker)
       return true
     }
-    // the order of the rest does not matter
+    // swap-remove; order is irrelevant
     const last = open.pop() as Award
     if (place < open.length) open[place] = last
   }
@@ -172,7 +172,7 @@ export function lease(
     holdId: billing.holdId(id),
     leasedAt: turn.now,
     ahead: worker.inFlight.size / slotsOf(worker),
-    // a guess says nothing of the worker
+    // an unmeasured estimate is useless for calibration
     ...(job.durations.count < ENOUGH_DURATIONS
       ? {}
       : { expectedMs: Math.round(estimateOf(turn.state, job, worker, chunk.input.size).plainMs) }),

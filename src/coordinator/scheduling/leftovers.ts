@@ -4,16 +4,16 @@ import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { isNamed } from '../../verification/trust.ts'
 
-// An attempt that came to nothing stays in memory until its chunk is decided, with kilobytes of its worker's text.
-// To fail costs a stranger nothing, and the coordinator runs such chunks one at a time, if at all.
+// An unsuccessful attempt stays in memory, with kilobytes of worker-supplied text, until its chunk is decided. Failing
+// is free for an attacker, and the coordinator reruns such chunks one at a time, if at all.
 
-/** Of one host. Users count apart, as the app of one can make all hosts fail. */
+/** Limits per host. Users are counted separately, since one user's app can make all hosts fail. */
 const MOST = { inJob: LIMITS.fruitlessAttemptsPerJob, forUser: LIMITS.fruitlessAttemptsPerUser } as const
 const LEFT_OVER = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
-/** Stands for a host that is not known, or not any more: its attempts count for all. */
+/** An unknown host, whose attempts count against every host. */
 const ANY = ''
 
-/** At each tick: counts these attempts. */
+/** Recounts unsuccessful attempts. Called on every tick. */
 export function countLeftovers({ openJobs, leftovers }: CoordinatorState): void {
   leftovers.clear()
   for (const job of openJobs)
@@ -30,7 +30,7 @@ function triedChunks({ chunks, wanting, active }: Job): ReadonlySet<number> {
   return tried
 }
 
-/** True while a stranger begins no further chunk. No job has to wait for that with none under way. */
+/** Whether an untrusted worker is barred from starting chunks. Never blocks a job with nothing in progress. */
 export function hasLeftTooMany(state: CoordinatorState, job: Job, { peer, network = ANY }: WorkerView): boolean {
   const { leftovers } = state
   if (leftovers.size === 0 || isNamed(state, peer) || job.wanting.size + job.active.size === 0) return false

@@ -21,12 +21,12 @@ import { isNamed } from '../../verification/trust.ts'
 import { DISMISSAL } from './filters.ts'
 import { noteExpiry, noteReturn } from './lease-backoff.ts'
 
-/** A worker that is silent for so long loses its chunks, see `endsAt`. */
+/** A worker loses its leases after this long without a heartbeat; see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
-/** So much of the time that a chunk has been there is waited for its worker as well: it would take others all of it. */
+/** The grace period grows to this fraction of a lease's age, since a rerun would repeat all of that work. */
 const SILENT_PART = 0.1
 
-/** When an attempt ends whose worker stays silent. One that changes its network must not lose the work of hours. */
+/** When a silent worker's attempt expires. A network change must not cost hours of work. */
 function endsAt({ config }: CoordinatorState, { leasedAt, expiresAt }: Attempt): number {
   const heardAt = expiresAt - config.leaseTtlMs
   return Math.max(expiresAt, heardAt + SILENT_PART * (heardAt - leasedAt))
@@ -39,7 +39,7 @@ export function onLeaseAck(turn: Turn, worker: string, id: AttemptId | undefined
   found.attempt.expiresAt = turn.now + turn.state.config.leaseTtlMs
 }
 
-/** Reasons to decline that say nothing of the chunk: the worker may have it when it bids again. */
+/** Decline reasons unrelated to the chunk. The worker may lease it after bidding again. */
 const NOT_NOW: readonly ReasonCode[] = [
   'DRAINING',
   'BUSY',
@@ -57,9 +57,9 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   if (NOT_NOW.includes(why.code)) {
     if (!turn.state.ownMachines.has(worker)) noteReturn(turn, job, worker)
     job.awards.delete(worker)
-    // it counts among those that could check a result, see credit.ts
+    // it still counts as a potential verifier
     if (why.code === 'CREDIT_LIMIT') explain(turn.state, job, worker, [why])
-    // not without end: the bids of all others run out meanwhile, and a coalition would have the job to itself
+    // bound the delay, or all other bids would expire and leave the job to colluders
     job.nextRoundAt = Math.max(job.nextRoundAt, Math.min(turn.now, job.askedAt + REOPEN_MS) + REOPEN_MS)
   } else {
     exclude(chunk, worker)
@@ -68,7 +68,7 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   endAttempt(turn, found, 'DECLINED', why)
 }
 
-/** Renews the leases the worker still works on, and names those it should drop. */
+/** Renews the worker's live leases and replies with those to drop. */
 export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): void {
   const { unknown } = renewLeases(turn, worker, heartbeat.live)
   const { sentAtMs } = heartbeat
@@ -76,9 +76,8 @@ export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): v
 }
 
 /**
- * After a reconnect both sides compare the live attempts. Attempts the worker has lost are offered again at once
- * instead of when their lease ends.
- * @returns committed attempts that both keep: their results are to be asked for again
+ * Reconciles live attempts after a reconnect. Those that the worker lost are requeued without waiting for expiry.
+ * @returns surviving committed attempts, whose reveals must be requested again
  */
 export function onResume(turn: Turn, worker: string, resume: Resume): readonly Found<CommittedAttempt>[] {
   const { known, unknown } = renewLeases(turn, worker, resume.live)
@@ -87,7 +86,7 @@ export function onResume(turn: Turn, worker: string, resume: Resume): readonly F
     if (kept.has(key)) continue
     const found = findAttempt(turn.state, worker, parseAttempt(key))
     if (found === undefined || !attemptIsLive(found.attempt.state)) continue
-    // a worker that loses all it gets would have the same chunks again and again
+    // back off, or a worker that loses every lease would keep getting the same chunks
     noteExpiry(turn, found.job, worker)
     endAttempt(turn, found, 'EXPIRED', reason('LEASE_LOST', 'the worker came back without this attempt'))
   }
@@ -110,7 +109,7 @@ function renewLeases(turn: Turn, worker: string, live: readonly AttemptId[]) {
   return { known, unknown }
 }
 
-/** The coordinator was frozen, asleep or overloaded: a worker was not silent because it was not heard. */
+/** Extends deadlines after the coordinator was suspended or overloaded and could not receive heartbeats. */
 export function extendWaits(job: Job, ms: number): void {
   for (const { attempts } of chunksAt(job, job.active))
     for (const attempt of attempts) {
@@ -122,7 +121,7 @@ export function extendWaits(job: Job, ms: number): void {
     }
 }
 
-/** Gives a machine no more work, or some again. What it runs is finished there, or goes to others at once. */
+/** Stops or resumes scheduling on a worker. Its leases drain, or are recalled if `atOnce`. */
 export function dismiss(turn: Turn, { peer, isDismissed, atOnce = false }: Dismissal): void {
   const { state, now } = turn
   if (isDismissed) state.dismissed.add(peer)
@@ -132,7 +131,7 @@ export function dismiss(turn: Turn, { peer, isDismissed, atOnce = false }: Dismi
   if (isDismissed && atOnce) recallLeases(turn, peer, DISMISSAL)
 }
 
-/** Has others run what a worker runs, or has waiting. */
+/** Recalls a worker's running and queued leases. */
 function recallLeases(turn: Turn, peer: string, why: Reason): void {
   for (const key of [...(turn.state.workers.get(peer)?.inFlight ?? [])]) {
     const found = findAttempt(turn.state, peer, parseAttempt(key))
@@ -141,18 +140,19 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
 }
 
 /**
- * Ends attempts of workers that are trusted no more: their results would still be believed. Committed ones too: those
- * take no place at their worker, so it can keep any number of lies back. A late one would undo a decided chunk,
- * and a comparator would wait for the files of one that was shown.
+ * Recalls the attempts of workers that lost trust, as their results would still be accepted unverified. Includes
+ * committed attempts, which take no slot and so can be hoarded: a late reveal would overturn a decided chunk, and a
+ * comparator would wait for a revealed result's files.
  */
 export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
-  const why = reason('NOT_TRUSTED', "it was taken out of the owner's machines, or of the trusted ones")
+  const why = reason('NOT_TRUSTED', 'it is no longer an own or trusted worker')
   for (const job of turn.state.openJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
       const lost = chunk.attempts.filter(attempt => isLost(attempt, job))
       const wasShown = lost.some(({ state }) => state === 'REVEALED')
       recallUndecided(turn, job, [chunk], attempt => lost.includes(attempt), why)
-      // files of a trusted worker are never overdue: it could hold the job for a day, and then have its lies count
+      // a trusted worker's files never time out, so it could stall the job for a day and then have wrong results
+      // accepted
       const unavailableAt = lost.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
       if (wasShown && unavailableAt.length === 0) reviewChunk(turn, job, chunk)
       if (unavailableAt.length === 0) continue
@@ -161,7 +161,10 @@ export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => 
     }
 }
 
-/** An earlier start may have named more workers. With replicas none decides alone, but each counts as a host. */
+/**
+ * Recalls workers removed from the allowlist since the last start. With replicas none decides alone, but each counts
+ * as a host.
+ */
 export function recallFormerlyNamed(turn: Turn): void {
   const { state } = turn
   recallTrust(turn, ({ worker, trusted, own }, { record }) => {
@@ -176,10 +179,7 @@ interface Dismissal {
   readonly atOnce?: boolean
 }
 
-/**
- * Ends attempts whose worker was silent for a whole lease. Only the attempt changes: a late result is rejected by its
- * epoch.
- */
+/** Expires the attempts of silent workers. A late result is fenced off by its epoch. */
 export function expireAttempts(turn: Turn, job: Job): void {
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of chunk.attempts) {
@@ -188,13 +188,13 @@ export function expireAttempts(turn: Turn, job: Job): void {
       if (endsAt(turn.state, attempt) > turn.now && !isLate) continue
       if (chunk.state === 'FAILED') break
       if (isLate) {
-        // its own sandbox would have ended the task by now; with the same chunk again it could keep it for good
+        // its sandbox should have killed the task by now; leasing it again would let it hold the chunk indefinitely
         exclude(chunk, attempt.worker)
         noteNodeFailure(turn, job, attempt.worker)
       }
       const silent = ((turn.now - attempt.expiresAt + turn.state.config.leaseTtlMs) / 1000).toFixed(1)
       noteExpiry(turn, job, attempt.worker)
-      // it has to bid again: a dead line counts as connected for a while, and each lease sent into it would expire too
+      // require a new bid: a dead connection looks alive for a while, and further leases would expire too
       job.awards.delete(attempt.worker)
       endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', reason('LEASE_EXPIRED', `no heartbeat for ${silent} s`))
       failEndlessChunk(turn, job, chunk, 'LEASE_EXPIRED')
@@ -202,20 +202,17 @@ export function expireAttempts(turn: Turn, job: Job): void {
   }
 }
 
-/**
- * True when the task, with those queued before it, must have ended by its own time limit: heartbeats do not renew a
- * lease without end.
- */
+/** Whether the task and those queued ahead must have hit their timeouts. Bounds renewal by heartbeats. */
 function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boolean {
   if (attempt.state === 'COMMITTED') return false
   const image = record.spec.images?.[record.spec.app.hash]
-  // to bring the image there may take a second for each megabyte
+  // allow one second per megabyte for the image transfer
   const imageMs = image === undefined ? 0 : imageBytes(image) / 1000
-  // what it said while the coordinator was away is yet to come
+  // messages sent during the coordinator's downtime have yet to arrive
   const since = Math.max(attempt.leasedAt, state.heardSince)
   const lateMs = now - since - record.spec.config.taskTimeout * 1000 - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
-  // those before it may be of other jobs
+  // the leases ahead may belong to other jobs
   const longest = Math.max(...[...state.openJobs].map(job => job.record.spec.config.taskTimeout))
   return lateMs > attempt.ahead * longest * 1000
 }

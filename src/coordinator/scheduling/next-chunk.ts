@@ -17,16 +17,15 @@ import {
 import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
 import { isFull } from './work-left.ts'
 
-/** Begun chunks looked at for one worker before it gets a fresh one. */
+/** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
-/** When so many chunks wait for another worker, no fresh one is leased. */
+/** Backpressure: no fresh chunk is leased while this many await another worker. */
 const MAX_WAITING = 256
 
 /**
- * The chunk that a worker gets next: one that others have begun, or else a fresh one.
+ * Picks a worker's next chunk, preferring started chunks over fresh ones.
  * @param proven see `provenAwards`
- * @param begins whether a chunk that this worker begins can be decided; it may always join one that others
- * began
+ * @param begins whether a chunk that this worker starts can be decided; it may always join a started one
  */
 export function nextChunk(
   turn: Turn,
@@ -54,7 +53,10 @@ export function nextChunk(
   return job.chunks[job.freshFrom++]
 }
 
-/** Waiting chunks within a newcomer's limits. The checks that let it begin more may be behind thousands of others. */
+/**
+ * Waiting chunks within an unproven worker's limits. The checks that raise those limits may be behind thousands of
+ * other chunks.
+ */
 function* waitingForNewcomer(
   turn: Turn,
   job: Job,
@@ -82,7 +84,7 @@ function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   return hasPlace && isFairDraw(chunks[freshFrom] as Chunk)
 }
 
-/** True when there are chunks that no worker has begun, and one of these may begin one. */
+/** Whether one of these workers may start a fresh chunk. */
 export function canBeginFresh(turn: Turn, job: Job, workers: readonly WorkerView[]): boolean {
   if (isFull(job)) return false
   const isForStrangers = !strangersHaveTheirShare(turn, job, provenAwards(turn, job))

@@ -26,24 +26,24 @@ import { longestPatienceOf } from '../../verification/collusion/turn-facts.ts'
 import { isFull } from './work-left.ts'
 
 /**
- * Near the end, or when most hosts can get no chunk, copies of straggling chunks go to free slots. The first result
- * counts, the other is paid when it matches. Where right results may differ, the other was work for nothing: a chunk
- * must be very late there.
+ * Speculative execution: near the end of a job, or when most hosts are idle, copies stragglers to free slots. The
+ * first result counts, and the other is paid if it matches. If correct results may differ, the other is wasted, so the
+ * threshold is much higher.
  */
 export function copyStragglers(turn: Turn, job: Job): void {
   const hasMore = job.wanting.size > 0 || (job.freshFrom < job.chunks.length && !isFull(job))
   if (job.active.size === 0 || (hasMore && !areMostIdle(turn, job))) return
   const free = [...job.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
-  // so at most ticks: a look at each chunk would be the coordinator's main work
+  // the common case; scanning all chunks on every tick would dominate CPU time
   if (free.length === 0) return
   const late = lateWorkers(turn, job)
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = mostCopies(slots)
   const there = workersThere(turn.state, job)
-  // liars are quick, and could make every honest check of their results look late
+  // forged results are fast and could make every honest check look late
   const checkMs = usualCheckMs(turn.state, job, there) ?? longestPatienceOf(job)
-  // and have the credit of the others used up by copies
+  // they could also exhaust honest workers' credit with copies
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
   const runMs = (isOnCredit ? usualMsOf(job, there) : undefined) ?? job.durations.value
   const idlePeers = idle.map(({ worker }) => worker)
@@ -73,7 +73,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
     }
     lease(turn, job, chunk, award, worker)
     const copy = chunk.attempts.at(-1) as Attempt
-    // it was drawn among the idle alone, and a coalition keeps itself idle
+    // not a check: it was drawn only among idle workers, and colluders stay idle
     if (checks.length === 0) delete copy.isCheck
     budget--
     turn.info('a copy of a late chunk goes to an idle worker', {
@@ -84,8 +84,8 @@ export function copyStragglers(turn: Turn, job: Job): void {
 }
 
 /**
- * Has the coordinator run a very late chunk whose idle workers all count as the host that has it, as those do that come
- * through relays, or are of another numeric class. Else one could sit on a few chunks, and keep others from the job.
+ * Runs a very late chunk on the coordinator if all idle workers share its holder's host (as relayed peers do) or have
+ * another numeric class. Otherwise one worker could block the job by holding a few chunks.
  */
 function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): void {
   const { state } = turn
@@ -98,8 +98,8 @@ function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): v
 }
 
 /**
- * Newcomers begin only a few chunks until these are decided, so that those who hold them back can stop a job long
- * before its end. A few idle hosts are no sign of that: a coalition keeps itself free for the copies.
+ * Unproven workers may start only a few undecided chunks, so withholding those can stall a job early. Requires a
+ * majority of idle hosts, since colluders stay idle to attract copies.
  */
 function areMostIdle({ state }: Turn, job: Job): boolean {
   const workers = participants(state, job)
@@ -111,7 +111,7 @@ function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {
   return worker !== undefined && worker.inFlight.size < slotsOf(worker)
 }
 
-/** Workers that are late themselves. They get no copies: a few that offer many slots could hold back all chunks. */
+/** Workers with stragglers. They get no copies, or a few with many slots could withhold all chunks. */
 function lateWorkers({ now }: Turn, { active, chunks, durations }: Job): ReadonlySet<string> {
   const attempts = [...active].flatMap(index => chunks[index]?.attempts ?? [])
   return new Set(
@@ -119,19 +119,19 @@ function lateWorkers({ now }: Turn, { active, chunks, durations }: Job): Readonl
   )
 }
 
-/** How long a result has been waited for that is not made yet, or was asked for and is not here. */
+/** How long a running attempt or requested reveal has been outstanding. */
 function waitedFor(attempt: Attempt, now: number): number | undefined {
   if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') return now - attempt.leasedAt
   const { askedAt, since = askedAt } = attempt.state === 'COMMITTED' ? attempt.reveal : {}
   return since === undefined ? undefined : now - since
 }
 
-/** A copy may be held back as well, by an accomplice: each is waited for so many times longer than the one before. */
+/** Backoff factor for successive copies, since an accomplice may withhold a copy too. */
 const PATIENCE = 4
 
 /**
- * One of these workers for a copy, drawn by lot, if possible a proven one: its result needs no other beside it.
- * @param isCheck the copy stands for a check, so that the lot is also among those that are not idle
+ * Draws a worker for a copy, preferring proven ones, whose results need no replica.
+ * @param isCheck the copy replaces a check, so the draw includes busy workers
  */
 function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isCheck: boolean): Award | undefined {
   const allProven = once(() => provenAwards(turn, job))

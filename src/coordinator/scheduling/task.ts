@@ -13,7 +13,7 @@ import {
 import type { Attestation } from '../../verification/rules/commitment.ts'
 import { type Found, idOf } from '../job-state.ts'
 
-/** What a block needs of its container, or of the machine's own programs; empty for blocks of other platforms. */
+/** A block's container or host settings; empty for other platforms. */
 export function surroundingsOf(
   block: Block,
   images: JobSpec['images']
@@ -46,7 +46,7 @@ function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: c
   }
 }
 
-/** A job as its app number `place` ran it: one of its earlier apps, or the one after them all. */
+/** The job's spec as it was for the app at this index of its app history. */
 export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 'earlier'>>(spec: T, place: number): T {
   const earlier = spec.earlier?.[place]
   if (earlier === undefined) return spec
@@ -58,7 +58,7 @@ export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 
   }
 }
 
-/** The part of a task that all chunks of a job have in common, as workers fetch it. */
+/** The task spec that all of a job's chunks share and workers fetch. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
   const { container } = surroundingsOf(spec.app, spec.images)
   // without GPUs: older workers reject unknown fields, so workers take them from the announcement

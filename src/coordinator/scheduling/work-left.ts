@@ -7,7 +7,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { paceOf, workMs } from './estimates.ts'
 
-/** Earlier jobs of an app that say how long its chunks take: the last ones. */
+/** Recent jobs of an app used to estimate chunk durations. */
 const MOST_EARLIER = 3
 
 /** Learns from earlier jobs of the same app: its chunks tend to be alike. */
@@ -31,7 +31,7 @@ export function measuredRuns({ durations, earlier }: Job): Median | undefined {
   return earlier !== undefined && earlier.durations.count > 0 ? earlier.durations : undefined
 }
 
-/** True when a further lease of this worker is expected to begin within so many milliseconds. */
+/** Whether one more lease is expected to start on this worker within `ms`. */
 export function isFreeWithin(state: CoordinatorState, worker: WorkerView, ms: number, now: number): boolean {
   const runMs = (jobId: string): number => {
     const job = state.jobs.get(jobId)
@@ -45,7 +45,7 @@ function usualRunMs(job: Job): number {
   return measuredRuns(job)?.mean ?? workMs(job)
 }
 
-/** Machine time that the rest of a job takes, with its checks, milliseconds. */
+/** A job's remaining machine time, including verification. */
 export function machineMsLeft(job: Job): number {
   const { executions, verified } = job.record
   const begun = verified + job.active.size
@@ -53,10 +53,10 @@ export function machineMsLeft(job: Job): number {
   return (pendingChunks(job) + job.active.size / 2) * runs * usualRunMs(job)
 }
 
-/** What users had in this time counts when they want more. */
+/** Window of past usage that counts towards a user's fair share. */
 const LATELY_MS = 86_400_000
 
-/** The jobs that wait for machines, in the order in which they are served. */
+/** Jobs with pending chunks, in scheduling order. */
 export function lineOf(state: CoordinatorState, now: number): readonly Claim[] {
   const waiting = [...state.openJobs].filter(
     job => (job.record.state === 'RUNNING' || job.record.state === 'STALLED') && pendingChunks(job) > 0
@@ -85,12 +85,12 @@ export function pendingChunks(job: Job): number {
   return job.wanting.size + job.chunks.length - job.freshFrom
 }
 
-/** Leases that the waiting chunks will need, as far as it is known. */
+/** Estimated leases needed for the pending chunks. */
 export function executionsWanted(job: Job): number {
   return job.wanting.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
 }
 
-/** True when as many chunks are under way as the submitter wants at a time. */
+/** Whether the job has reached its parallelism limit. */
 export function isFull({ record, active }: Job): boolean {
   return active.size >= (record.spec.config.parallel ?? Infinity)
 }

@@ -7,7 +7,7 @@ export { Array as list, Optional as optional, Tuple as tuple, Union as union } f
 export const text = Type.String()
 export const number = Type.Number()
 export const boolean = Type.Boolean()
-/** The value of a record whose key says everything. */
+/** The value of a key-only record. */
 export const marker = Type.Literal(true)
 export const flag = Type.Optional(marker)
 /** A bigint amount in decimal. */

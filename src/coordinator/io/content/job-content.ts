@@ -25,16 +25,14 @@ import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
 import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'
 
-/** Deletions at a time. */
 const DELETE_BATCH = 256
 
-/** What is in use is looked up again after so many milliseconds: a new job may name content that is here already. */
+/** Refresh interval of the live set, since a new job may reference existing blobs. */
 const KNOWN_MS = 10_000
 
 /**
- * Removes content that only these jobs needed: their input, their chunks, and the results that went into their output.
- * The output stays, and so does content of blocks and other jobs. A failed job keeps everything for a retry, and a job
- * that was delivered without some chunks keeps their input. What is left when the signal aborts goes at the next start.
+ * Deletes the input, chunks and intermediate results that only these jobs used. Keeps outputs, everything of a failed
+ * job (for a retry), and the input of failed chunks in a partial job. An aborted pass resumes at the next start.
  */
 export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], signal: AbortSignal): Promise<void> {
   const done = jobs.filter(({ record }) => jobFinal(record.state))
@@ -58,7 +56,7 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
   })
 }
 
-/** Deletes what nothing needs any more, and what an earlier start did not come to delete. */
+/** Runs garbage collection, including cleanup left over from an earlier start. */
 export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   await eraseRemovedJobs(io, signal)
   const uncleaned: Job[] = []
@@ -73,22 +71,21 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
   await forgetOldUploads(io, signal)
 }
 
-/** Leftovers that are gathered for one pass. */
 const MOST_LEFTOVERS = 100_000
 
 /**
- * Deletes all content that no record names and no lock keeps, however it came here: refused results, old receipts, and
- * what a step stored that failed, was stopped or was killed. Strangers and members could fill the disk with that.
+ * Deletes every blob without a reference or lock: rejected results, old receipts, and the output of interrupted steps.
+ * Otherwise untrusted peers and members could fill the disk.
  */
 async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const { store, state, blobs, locks, clock } = io
-  // a look at millions of files is not for a node to which nothing happens
+  // an idle node should not scan millions of files
   if (state.openJobs.size === 0 && locks.isQuiet()) return
   const startedAt = clock.now()
   const found: { readonly sha256: string }[] = []
   const flush = async (): Promise<void> => {
     if (found.length === 0) return
-    // a second look: the first may have seen the end of a job that a crash would have undone
+    // mark again: the first pass may have seen a job end that was not yet durable
     await withContentInUse(io, async used => await deleteContent(io, found.splice(0), used, signal, 0))
   }
   await withContentInUse(io, async used => {
@@ -103,9 +100,9 @@ async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<
 }
 
 /**
- * The store as images use it. A layer may be the same as a file of a block or a job: an image can name any content as
- * one. So what no image needs goes only when nothing else needs it, and so does what came of an image that never was
- * whole. What is found or stored stays for a while: an image that is being pulled has no record yet.
+ * The blob store as the image library sees it. An image can name any blob as a layer, so a delete only marks it for
+ * garbage collection, which also removes partial pulls. Lookups and writes retain blobs for a while, because an image
+ * has no record during its pull.
  */
 export function contentOfImages(
   blobs: DurableBlobStore,
@@ -132,10 +129,10 @@ export function contentOfImages(
   }
 }
 
-/** Pieces of loose content looked at in one pass. */
+/** Loose blobs examined per pass. */
 const MOST_LOOSE = 10_000
 
-/** Forgets blocks that neither a tag nor a job names, a day after their files were uploaded. */
+/** Deletes blocks that no tag or job references, a day after their upload. */
 async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNamed }: CoordinatorIo): Promise<void> {
   const toCome = await blocksNamed()
   if (toCome === undefined) return
@@ -146,7 +143,7 @@ async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNam
     for (const { app } of record.spec.earlier ?? []) named.add(app.hash)
   }
   for await (const [hash, { files }] of BLOCKS.entries(store)) {
-    // those of a job that is just being submitted are locked
+    // a job that is being submitted locks the files of its blocks
     if (named.has(hash) || files.some(({ sha256 }) => locks.isLocked(sha256))) continue
     const seenAt = await Promise.all(files.map(async ({ sha256 }) => (await LOOSE.get(store, sha256)) ?? 0))
     if (Math.abs(clock.now() - Math.max(...seenAt)) <= LOOSE_MS) continue
@@ -155,7 +152,7 @@ async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNam
   }
 }
 
-/** Deletes uploads that no block or job names, and what was locked when its job ended. */
+/** Deletes unreferenced uploads, and blobs that were still locked when their job ended. */
 async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   const due: string[] = []
   for await (const [sha256, seenAt] of LOOSE.entries(io.store)) {
@@ -167,17 +164,17 @@ async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   await withContentInUse(io, async used => {
     for (const sha256 of due) if (!used.has(sha256)) await io.locks.delete(sha256, io.blobs, used)
   })
-  // what was sent again meanwhile is loose again
+  // blobs uploaded again in the meantime stay loose
   await io.store.batch(due.filter(sha256 => !io.locks.isLocked(sha256)).map(sha256 => LOOSE.delete(sha256)))
 }
 
 /**
- * Erases jobs that were removed: content that only they needed, their logs, then their records. A specification goes
- * last: one without a job shows, at the next start too, that there is something left to erase.
+ * Erases removed jobs: their exclusive content, logs, then records. The spec goes last, because a spec without a job
+ * marks an incomplete erase across restarts.
  */
 export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const { store, state } = io
-  // only ids: they count against no limit any more, and their lists of files together could fill the memory
+  // collect ids only: removed jobs count against no quota, so their file lists could exhaust memory
   const removed: string[] = []
   for await (const [id] of JOB_SPECS.entries(store))
     if (!state.jobs.has(id) && (await JOBS.get(store, id)) === undefined) removed.push(id)
@@ -199,7 +196,7 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
   })
 }
 
-/** @param since what was sent or asked for later stays for a day: the job that it is for may not be there yet */
+/** @param since blobs uploaded or reserved after this time stay for a day, as their job may not exist yet */
 async function deleteContent(
   io: CoordinatorIo,
   content: AsyncIterable<BlobRef> | readonly Pick<BlobRef, 'sha256'>[],
@@ -207,7 +204,7 @@ async function deleteContent(
   signal: AbortSignal,
   since = Infinity
 ): Promise<void> {
-  // chunks that are alike are deleted once
+  // deduplicates identical chunks
   const batch = new Set<string>()
   const flush = async (): Promise<void> => {
     signal.throwIfAborted()
@@ -220,7 +217,7 @@ async function deleteContent(
         else if (io.locks.isLocked(sha256) || (await isAwaitedUpload(io, sha256))) awaited.add(sha256)
       })
     )
-    // an upload stays locked for minutes after a quick job: it goes once it is not locked any more
+    // an upload's lock can outlast a short job by minutes, so mark it for a later pass
     const held = [...batch].filter(sha256 => awaited.has(sha256) || io.locks.isLocked(sha256))
     const notes = held.map(sha256 => LOOSE.put(sha256, 0))
     if (notes.length > 0) await io.store.batch(notes)
@@ -254,7 +251,7 @@ async function deleteRecords(
   await store.batch(writes)
 }
 
-/** Jobs that are not over and need this content as input. */
+/** Open jobs that use this blob as input. */
 export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): readonly string[] {
   return [...openJobs]
     .filter(
@@ -264,7 +261,7 @@ export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): r
     .map(({ record }) => record.id)
 }
 
-/** All that a job was cut into and made, but for its output. */
+/** All of a job's blobs except its output. */
 async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
   yield* source
   const task = await TASK_SPECS.get(store, id)
@@ -277,23 +274,23 @@ async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly 
   for await (const files of RESULTS.values(store, id)) yield* files
 }
 
-/** True when a job was delivered without some of its chunks. */
+/** Whether a job completed with failed chunks. */
 function lacksChunks({ state, failed }: JobRecord): boolean {
   return state === 'COMPLETED' && failed > 0
 }
 
-/** Data on which the app failed, of a job that was delivered without it: somebody may still want to see why. */
+/** Inputs of a completed job's failed chunks, kept for debugging. */
 async function* inputsOfLostChunks({ store }: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
   if (!lacksChunks(record)) return
   for await (const { state, input } of CHUNKS.values(store, record.id)) if (state === 'FAILED') yield input
 }
 
-/** What a job needs as it stands. Pieces that are the same are there twice. */
+/** Blobs that a job still needs. May yield duplicates. */
 async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
   yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : piecesOf(io, record.id, record.spec.source)
 }
 
-/** Bytes that a job takes on this disk. */
+/** A job's disk usage. */
 export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<number> {
   const sizes = new Map<string, number>()
   for await (const { sha256, size } of neededBy(io, record)) sizes.set(sha256, size)
@@ -301,18 +298,18 @@ export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<num
   return [...sizes.values()].reduce((sum, size) => sum + size, record.receipt?.size ?? 0)
 }
 
-/** Runs a pass that deletes. What it is given grows by all that comes into use meanwhile. */
+/** Runs a deletion pass with the live set, which grows as blobs come into use during the pass. */
 async function withContentInUse(io: CoordinatorIo, pass: (used: HashSet) => Promise<void>): Promise<void> {
   const used = new HashSet()
   await io.locks.noting(used, async () => {
-    // a lock ends once the event that names its content is posted
+    // locks are released when the referencing event is posted, before it is processed
     await io.caughtUp()
     await addContentInUse(io, used)
     await pass(used)
   })
 }
 
-/** Content of blocks and of jobs that are known. */
+/** Marks the blobs that blocks, images and jobs reference. */
 async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> {
   const { store, state } = io
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
@@ -324,11 +321,11 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for (const { image } of await io.images.list()) addImage(image)
   for (const { record } of state.jobs.values()) {
     if (record.receipt !== undefined) used.add(record.receipt.sha256)
-    // their names may have other images by now
+    // the image tags may have moved since
     if (!jobFinal(record.state))
       for (const { images = {} } of [record.spec, ...(record.spec.earlier ?? [])])
         Object.values(images).forEach(addImage)
-    // most jobs need nothing any more: with thousands of them it would take long to find that out one by one
+    // fast path: most of possibly thousands of jobs need nothing
     if (jobFinal(record.state) && !lacksChunks(record)) continue
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)
   }

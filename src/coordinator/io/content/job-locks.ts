@@ -5,34 +5,34 @@ import type { HashSet } from '../../../util/hash-set.ts'
 import { UnacceptedFiles } from './unaccepted-files.ts'
 
 /**
- * Content stays this long after it was uploaded, made or asked about, milliseconds: the record that names it may still
- * be on its way to the store.
+ * Grace period after a blob is uploaded, produced or queried, during which the record that references it may not be
+ * stored yet.
  */
 export const LOCK_MS = 600_000
 /** Timed locks kept per job, and for uploads. */
 const MAX_LOCKS = 100_000
-/** Old locks go when so many new ones have come: each look for the oldest passes all that were removed lately. */
+/** New locks between evictions. Batched because finding a Map's oldest entry scans recently deleted ones. */
 const LOCKS_PER_LOOK = 1000
-/** Those of all jobs are looked at this often: one that waits would keep megabytes of them for good. */
+/** Interval of the sweep over all jobs; an idle job would otherwise retain megabytes of expired locks. */
 const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
 
-/** Keeps content that no stored record names yet from being removed. */
+/** Protects blobs from garbage collection until a stored record references them. */
 export class JobContentLocks {
-  /** they count against their senders until they are deleted here */
+  /** charged to their senders until deleted here */
   readonly unaccepted = new UnacceptedFiles()
-  /** by job: files of results whose bytes a worker has sent */
+  /** result files that a worker actually transferred, by job */
   readonly given = new GivenContent()
   readonly #clock: Clock
-  /** when the lock of each hash ends, by job */
+  /** lock expiry, by job and hash */
   readonly #until = new Map<string, Map<string, number>>()
   readonly #steps = new Map<string, Set<StepContent>>()
-  /** content of the steps that run */
+  /** locks of running steps */
   readonly #locks = new ContentLocks()
   /** see `noting` */
   readonly #notes = new Set<HashSet>()
   #sweptAt = 0
-  /** when content last came, or locks ended */
+  /** when a blob was last added or a lock released */
   #changedAt = -Infinity
   #isQuiet = false
 
@@ -41,21 +41,21 @@ export class JobContentLocks {
   }
 
   /**
-   * Locks content for a while, for a job or as an upload. Resolves when no deletion of it is in progress: ask only then
-   * whether it is here.
+   * Takes a timed lock for a job or upload. Resolves once any deletion in progress is done; check for existence only
+   * after that.
    */
   async lock(sha256: string, jobId = UPLOADS): Promise<void> {
     this.#lockForAWhile(sha256, jobId)
     await this.#locks.deletionEnded(sha256)
   }
 
-  /** Locks content for as long as a step of a job works with it. */
+  /** Locks blobs for the duration of a job step. */
   openStep(jobId: string, blobs: BorrowingStore): StepContent {
     const steps = this.#steps.get(jobId) ?? new Set()
     this.#steps.set(jobId, steps)
     const step: StepContent = new StepContent(blobs, this.#locks, handedOn => {
       const hashes = handedOn ?? this.#locks.lockedBy(step)
-      // a job that has ended needs nothing any more
+      // no grace period if the job has ended
       if (steps.has(step)) for (const sha256 of hashes) this.#lockForAWhile(sha256, jobId)
       this.#locks.unlock(step, hashes)
       this.#noteChange()
@@ -65,7 +65,7 @@ export class JobContentLocks {
     return step
   }
 
-  /** Ends all locks of a job that has ended. */
+  /** Releases all locks of a finished job. */
   releaseJob(jobId: string): void {
     this.#noteChange()
     const steps = this.#steps.get(jobId) ?? new Set()
@@ -80,8 +80,9 @@ export class JobContentLocks {
   }
 
   /**
-   * Adds to `used` what is locked, or ceases to be, while a pass deletes by that set. Its records may come after the
-   * pass has looked: a stranger can name the output of another job in a long list of files, and let that job end then.
+   * Write barrier: adds to `used` every blob locked or released during a deletion pass, as its records may be stored
+   * after the mark phase. Otherwise an untrusted worker could get another job's output deleted by listing it in a long
+   * result and ending that job.
    */
   async noting(used: HashSet, pass: () => Promise<void>): Promise<void> {
     this.#notes.add(used)
@@ -92,12 +93,12 @@ export class JobContentLocks {
     }
   }
 
-  /** True when there can be no leftovers: since the last ones went, no content has come and no job has ended. */
+  /** True if there can be no orphans: no blob has arrived and no job has ended since the last sweep. */
   isQuiet(): boolean {
     return this.#isQuiet
   }
 
-  /** @param since when the pass began; it has spared what was locked then */
+  /** @param since start of the sweep, which skipped the blobs locked then */
   noteLeftoversGone(since: number): void {
     this.#isQuiet = since - this.#changedAt > LOCK_MS
   }
@@ -110,8 +111,8 @@ export class JobContentLocks {
   }
 
   /**
-   * Deletes content unless it is locked.
-   * @param used what stays, also where it is only borrowed from this content so far
+   * Deletes a blob unless it is locked.
+   * @param used blobs to preserve, including those that borrow their bytes from this one
    */
   async delete(sha256: string, blobs: Pick<BorrowingStore, 'delete'>, used?: HashSet): Promise<void> {
     if (this.isLocked(sha256)) return
@@ -148,27 +149,27 @@ function dropOld(ends: Map<string, number>, now: number): void {
   }
 }
 
-/** Content that one step of a job fetches or makes. It stays locked while the step runs, and for a while after it. */
+/** Blobs that a job step fetches or produces. They stay locked during the step and a grace period. */
 export class StepContent {
   readonly #blobs: BorrowingStore
   readonly #locks: ContentLocks
   readonly #release: (handedOn?: readonly string[]) => void
   #isClosed = false
 
-  /** @param release ends these locks of the step; by default all, and the step */
+  /** @param release releases the given locks; by default, releases all and closes the step */
   constructor(blobs: BorrowingStore, locks: ContentLocks, release: (handedOn?: readonly string[]) => void) {
     this.#blobs = blobs
     this.#locks = locks
     this.#release = release
   }
 
-  /** Locks content and returns whether it is here. */
+  /** Locks a blob and returns whether it exists. */
   async has(sha256: string): Promise<boolean> {
     await this.#lock(sha256)
     return await this.#blobs.has(sha256)
   }
 
-  /** Locks content and returns its size, if it is here. */
+  /** Locks a blob and returns its size, if it exists. */
   async size(sha256: string): Promise<number | undefined> {
     await this.#lock(sha256)
     return await this.#blobs.size(sha256)
@@ -179,15 +180,14 @@ export class StepContent {
     return await this.#blobs.put(data, Object.assign({}, options, { lock: (sha256: string) => this.#lock(sha256) }))
   }
 
-  /** Resolves when no deletion of it is in progress: what is stored from then on stays. */
+  /** Resolves once any deletion in progress is done, so later writes are safe. */
   async #lock(sha256: string): Promise<void> {
-    // A step that fails does not wait for all that it was storing: a lock that came after its end would never go.
-    // So it only says that there is a leftover.
+    // A failed step does not await its writes, and a lock taken after closing would leak. Only flag a possible orphan.
     if (this.#isClosed) this.#release([])
     else await this.#locks.lock(this, sha256)
   }
 
-  /** The step has posted an event that names this content; a timed lock is enough from here on. */
+  /** Downgrades to a timed lock, once the step has posted an event that references these blobs. */
   handOn(content: readonly BlobRef[]): void {
     this.#release(content.map(({ sha256 }) => sha256))
   }

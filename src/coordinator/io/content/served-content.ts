@@ -7,8 +7,8 @@ import type { CoordinatorState } from '../../state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /**
- * What workers may fetch from this coordinator: the input of the chunks they are leased, with the app and the image
- * that go with it. Hashes are no secret, so knowing one gives no right to the content.
+ * Authorizes blob fetches: a worker may read the input, app and image of its leases. Hashes are not secret, so knowing
+ * one grants nothing.
  */
 export function contentOfLeases(state: CoordinatorState): (worker: string, sha256: string) => boolean {
   const ofApps = new WeakMap<JobSpec, ReadonlySet<string>>()
@@ -29,10 +29,7 @@ export function contentOfLeases(state: CoordinatorState): (worker: string, sha25
   }
 }
 
-/**
- * What workers are given in secret: what the app of a job asks for, as long as they have a lease of the job, and are
- * trusted.
- */
+/** Serves an app's secrets only to trusted workers that hold a lease of the job. */
 export function secretsOfLeases(
   state: CoordinatorState,
   { clock, secrets }: Pick<CoordinatorIo, 'clock' | 'secrets'>

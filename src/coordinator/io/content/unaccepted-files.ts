@@ -1,8 +1,8 @@
 import type { BlobRef } from '../../../model/services.ts'
 
-/** What a file takes of a disk at least, bytes. */
+/** Minimum disk usage of a file. */
 const BLOCK_BYTES = 4096
-/** Of all hosts: each has an entry in memory. */
+/** Across all hosts; each file has an entry in memory. */
 const MOST_FILES = 1_000_000
 
 interface Amount {
@@ -11,19 +11,19 @@ interface Amount {
 }
 
 /**
- * Files that strangers sent for a result checker, for as long as they are on the disk and part of no accepted result. A
- * stranger can keep them there by naming them again and again. So a host has only as much as it leaves to all others.
+ * Disk quota for files that untrusted workers sent for a result checker and that belong to no accepted result. A
+ * worker can pin them by referencing them repeatedly, so a host may use only as much as it leaves free for others.
  */
 export class UnacceptedFiles {
   readonly #here = new Map<string, { readonly host: string; readonly size: number }>()
-  /** what is here and what is on its way */
+  /** stored plus in transit */
   readonly #hosts = new Map<string, Amount>()
   readonly #coming: Amount = { bytes: 0, files: 0 }
 
   /**
-   * Keeps room for files that are about to be fetched, if the share of their host allows that.
-   * @param spareBytes what the disk can take
-   * @returns to be called with those that came, once no more will
+   * Reserves quota for a fetch. Returns undefined if the host has too little.
+   * @param spareBytes available disk space
+   * @returns a callback to call with the received files when the fetch ends
    */
   claim(host: string, files: readonly BlobRef[], spareBytes: number): ((came: readonly BlobRef[]) => void) | undefined {
     const asked = amountOf(files)
@@ -44,7 +44,7 @@ export class UnacceptedFiles {
     }
   }
 
-  /** The file was accepted or deleted. */
+  /** Releases the quota of an accepted or deleted file. */
   forget(sha256: string): void {
     const file = this.#here.get(sha256)
     if (file === undefined) return

@@ -7,21 +7,20 @@ import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { LOCK_MS } from './job-locks.ts'
 
-// Which content a user has: what they sent, and what their jobs name. That depends on nothing that others do, and the
-// content stays for as long. Else a member could see by what stays or goes what the others have.
+// Per-user access to blobs: a user has what they uploaded and what their jobs reference. Access and retention are
+// independent of other users, or deduplication would be a side channel that reveals what others store.
 
-/** An upload is deleted when nothing has named it for so long: the rest of a job's input may take hours to come. */
+/** Lifetime of an unreferenced upload. The rest of a job's input may take hours to arrive. */
 export const LOOSE_MS = 24 * 3600_000
-/** Hashes in one write. */
 const HASHES_AT_ONCE = 1000
-/** What the records of one hash take of the disk, with their copies in the log and the mirror of the database. */
+/** Disk usage of one hash's records, including the database log and mirror. */
 const NOTE_BYTES = 1024
 
-/** How long a job has content: a `piece` until it is complete or aborted, what is `kept` until it is removed. */
+/** A `piece` is retained until its job completes or is aborted, `kept` content until the job is removed. */
 type Stay = 'piece' | 'kept'
 type Named = Pick<BlobRef, 'sha256'>
 
-/** Whether a user has sent this content, or a job of theirs names it. It may be gone all the same. */
+/** Whether the user uploaded this blob or has a job that references it. Does not imply that it exists. */
 export async function isContentOf(io: CoordinatorIo, user: string, sha256: string): Promise<boolean> {
   if (await isUploadOf(io, user, sha256)) return true
   for await (const [key] of SHOWN.entries(io.store, [sha256, user])) {
@@ -44,7 +43,7 @@ function isInRecord({ spec, state, receipt }: JobRecord, sha256: string): boolea
 const FEW_FILES = 16
 const HASHES = new WeakMap<readonly Named[], ReadonlySet<string>>()
 
-/** For a list that does not change, and is asked about once for each of its files. */
+/** Membership test with a cached index. The list must be immutable. */
 export function isAmong(files: readonly Named[], sha256: string): boolean {
   if (files.length <= FEW_FILES) return files.some(file => file.sha256 === sha256)
   const hashes = HASHES.get(files) ?? new Set(files.map(file => file.sha256))
@@ -52,15 +51,15 @@ export function isAmong(files: readonly Named[], sha256: string): boolean {
   return hashes.has(sha256)
 }
 
-/** The content stays for a job or block of this user to name it, and is deleted if none does. Lock it first. */
+/** Records an upload, which is deleted unless a job or block of the user references it in time. Lock it first. */
 export async function noteUpload(io: CoordinatorIo, user: string, sha256: string): Promise<void> {
   const notes = [LOOSE.put(sha256, io.clock.now()), UPLOADS.put([sha256, user, 'sent'], io.clock.now())]
   await io.reserve.record(NOTE_BYTES, async () => await io.store.batch(notes))
 }
 
 /**
- * Uploads have served the job that they were for.
- * @param until those that were sent later are for another one
+ * Marks uploads as consumed by their job.
+ * @param until later uploads belong to another job
  */
 export async function noteUploadsUsed(
   { store }: CoordinatorIo,
@@ -70,7 +69,7 @@ export async function noteUploadsUsed(
 ): Promise<void> {
   for (const hashes of portionsOf(files)) {
     const times = await Promise.all(hashes.map(async sha256 => await UPLOADS.get(store, [sha256, user, 'sent'])))
-    // a job that began earlier and ends later must not bring back what another has used
+    // an older job that ends later must not revive an upload that another job consumed
     const used = hashes.filter((_, i) => (times[i] ?? Infinity) <= until)
     if (used.length > 0) await store.batch(used.map(sha256 => UPLOADS.put([sha256, user, 'used'], until)))
   }
@@ -84,7 +83,7 @@ async function isUploadOf({ store, clock }: CoordinatorIo, user: string, sha256:
   return ageMs <= LOOSE_MS && sentAt > ((await UPLOADS.get(store, [sha256, user, 'used'])) ?? 0)
 }
 
-/** Whether any user has sent this content for a job or block to come. */
+/** Whether any user uploaded this blob for a future job or block. */
 export async function isAwaitedUpload(io: CoordinatorIo, sha256: string): Promise<boolean> {
   for await (const [key] of UPLOADS.entries(io.store, sha256)) {
     const [user = '', what] = key.split('/')
@@ -97,7 +96,7 @@ export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, s
   const old: string[] = []
   const flush = async (): Promise<void> => {
     signal.throwIfAborted()
-    // what is locked may have been sent again since it was read
+    // a locked blob may have been uploaded again since the read
     const keys = old.splice(0).filter(key => !locks.isLocked(key.slice(0, key.indexOf('/'))))
     if (keys.length > 0) await store.batch(keys.map(key => UPLOADS.delete(key)))
   }
@@ -107,9 +106,9 @@ export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, s
 }
 
 /**
- * Lets the user of a job have content that it made. To be awaited before they are told its hashes: the lists of their
- * jobs are too long to be searched for each request. A list that was noted before is not written again.
- * @throws NS_E_DISK: a user can fill the disk first, and then ask for millions of hashes
+ * Grants a job's user access to blobs that it produced, since job file lists are too long to search per request. Await
+ * it before disclosing the hashes. Idempotent.
+ * @throws NS_E_DISK, as a user could fill the disk and then request millions of grants
  */
 export async function noteShown(
   io: CoordinatorIo,
@@ -125,7 +124,7 @@ export async function noteShown(
     await io.reserve.admit(hashes.length * NOTE_BYTES)
     const entries = hashes.map(sha256 => SHOWN.put([sha256, user, id, stay], true))
     await io.store.batch([SHOWN_LISTS.put(list, { user, hashes }), ...entries])
-    // the clean-up after its job may have passed meanwhile
+    // the job's cleanup may have run in the meantime
     if (!stillHas(io, id, stay)) await io.store.batch(withoutList(list, { user, hashes }))
   }
 }

@@ -22,7 +22,7 @@ const OUTCOMES: Readonly<Record<Attempt['state'], RunOutcome>> = {
   REVOKED: 'discarded'
 }
 
-/** How far a chunk is. One that is queued at a worker is still waiting. */
+/** A chunk's progress. One that is queued at a worker counts as waiting. */
 export function chunkStep(state: CoordinatorState, jobId: string, chunk: Chunk): TaskStep {
   if (chunk.state === 'FAILED') return 'failed'
   if (chunk.state === 'VERIFIED' || chunk.state === 'DECIDED') return 'done'

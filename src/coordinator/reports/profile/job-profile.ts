@@ -20,7 +20,7 @@ export interface ProfiledRun {
   readonly timeoutMs?: number | undefined
 }
 
-/** A chunk or command, with the figures of its first successful attempt, or else of its current or last one. */
+/** A chunk or command, with the metrics of its first successful attempt, or else of its current or last one. */
 export interface ProfiledTask extends Partial<ProfiledRun> {
   readonly chunk: number
   readonly state: TaskStep

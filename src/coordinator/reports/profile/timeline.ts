@@ -28,7 +28,7 @@ export interface JobTimeline extends TimeWindow {
   readonly omittedMachines: number
 }
 
-/** What ran where and when. The size of the answer does not depend on that of the job. */
+/** What ran where and when. The response size is independent of the job size. */
 export function jobTimeline(profile: JobProfile, window: Partial<TimeWindow>): JobTimeline {
   const extent = extentOf(profile)
   const from = window.from ?? extent.from
