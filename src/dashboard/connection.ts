@@ -1,20 +1,20 @@
 import { createParser } from 'eventsource-parser'
 
 const about = document.querySelector<HTMLMetaElement>('meta[name="nightshift"]')
-/** Which node serves this page. */
+/** Role of the node that serves the dashboard. */
 export const role = about?.content ?? 'coordinator'
-/** Where programs reach the node. The page's own port may be another user's after the next start. */
+/** The node's stable API URL. The dashboard's own port is ephemeral, and another OS user may get it next. */
 export const apiUrl = (): string => about?.dataset['api'] || location.origin
-/** Without it the browser refuses styles that are made here. */
+/** CSP nonce for styles generated at run time. */
 export const styleNonce = about?.nonce ?? ''
 
 /**
- * The second secret of the session, beside its cookie. Only this address can read it here: a cookie goes to every port
- * of a machine.
+ * Storage key of the session's second secret. Local storage is scoped to the origin, whereas the cookie is sent to
+ * every port of the host.
  */
 const PROOF = 'nightshift-proof'
 
-/** What a node answered in place of a result, or why it did not answer. */
+/** An error response from the node, or a failure to reach it. */
 export class Refusal extends Error {
   constructor(
     message: string,
@@ -29,7 +29,7 @@ export const isSignedOut = (error: unknown): boolean => error instanceof Refusal
 export const isAway = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_NO_COORDINATOR'
 export const isForbidden = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_FORBIDDEN'
 
-/** What was asked for is not there, or not any more. */
+/** Whether the requested resource does not exist. */
 export const isUnknown = (error: unknown): boolean =>
   error instanceof Refusal && ['NS_E_JOB_UNKNOWN', 'NS_E_USAGE'].includes(error.code)
 
@@ -41,9 +41,9 @@ async function send(method: string, path: string, init: RequestInit = {}): Promi
   const answer = await fetch(path, { ...init, method, headers }).catch((error: unknown) => {
     if (init.signal?.aborted === true) throw error
     throw new Refusal(
-      `the ${role} does not answer`,
+      `the ${role} is not responding`,
       'NS_E_NO_COORDINATOR',
-      'once it is back, this page goes on, or "nightshift open" opens a new one'
+      'the dashboard reconnects automatically; after a restart, run "nightshift open"'
     )
   })
   if (answer.ok) return answer
@@ -52,7 +52,7 @@ async function send(method: string, path: string, init: RequestInit = {}): Promi
     message?: string
   }
   throw new Refusal(
-    error?.message ?? message ?? `the ${role} answered with ${answer.status}`,
+    error?.message ?? message ?? `the ${role} returned HTTP ${answer.status}`,
     error?.code ?? 'NS_E_INTERNAL',
     error?.remedy
   )
@@ -62,14 +62,14 @@ function jsonBody(body: unknown): RequestInit {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
 }
 
-/** Asks the node. Every refusal becomes a `Refusal` with its code and remedy. */
+/** Sends a JSON request. Failures throw a `Refusal` with a code and a remedy. */
 export async function ask<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
   const answer = await send(method, path, { ...(signal === undefined ? {} : { signal }), ...jsonBody(body) })
   const text = await answer.text()
   return (text === '' ? undefined : JSON.parse(text)) as T
 }
 
-/** Text that comes line by line, each a JSON value. Empty lines only say that the connection lives. */
+/** Reads an NDJSON stream, skipping heartbeats (empty lines). */
 export async function* lines<T>(path: string, signal: AbortSignal, body?: object): AsyncGenerator<T> {
   let rest = ''
   const answer = await send(body === undefined ? 'GET' : 'POST', path, { signal, ...jsonBody(body) })
@@ -85,7 +85,7 @@ export interface LiveEvent {
   readonly data: unknown
 }
 
-/** Server-sent events. The browser's own reader of them cannot send the header that a session needs. */
+/** Reads server-sent events. EventSource cannot send the session header. */
 export async function* events(path: string, signal: AbortSignal, onOpen: () => void): AsyncGenerator<LiveEvent> {
   const found: LiveEvent[] = []
   const parser = createParser({
@@ -119,7 +119,7 @@ export interface SentFile {
   readonly size: number
 }
 
-/** Sends a file to the coordinator, which keeps it by its hash. Only this old way of asking tells how far it is. */
+/** Uploads a file to the content store. Uses XMLHttpRequest because fetch reports no upload progress. */
 export async function sendFile(file: File, onSent: (bytes: number) => void, signal: AbortSignal): Promise<SentFile> {
   return await new Promise((resolve, reject) => {
     const request = new XMLHttpRequest()
@@ -130,7 +130,8 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
     request.onload = () => {
       const answer = JSON.parse(request.responseText) as SentFile & { error?: { code: string; message: string } }
       if (request.status === 200) resolve({ path: file.name, sha256: answer.sha256, size: answer.size })
-      else reject(new Refusal(answer.error?.message ?? 'the file was not taken', answer.error?.code ?? 'NS_E_INTERNAL'))
+      else
+        reject(new Refusal(answer.error?.message ?? 'the upload was rejected', answer.error?.code ?? 'NS_E_INTERNAL'))
     }
     request.onerror = () =>
       reject(new Refusal(`${file.name} could not be sent`, 'NS_E_NO_COORDINATOR', 'choose it again'))
@@ -142,7 +143,7 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
   })
 }
 
-/** Saves an answer of the node as a file. */
+/** Downloads a response as a file. */
 export async function saveAnswer(path: string, name: string): Promise<void> {
   saveBlob(await (await send('GET', path)).blob(), name)
 }
@@ -167,8 +168,8 @@ const LINK = /^#link=([\w-]+)$/
 export const isLink = (hash: string): boolean => LINK.test(hash)
 
 /**
- * A link that was opened signs this browser in. It is taken out of the address before anybody copies that. One of
- * another user asks first: who made it would see all that is sent from here.
+ * Redeems the sign-in link in the URL, and removes it so that it cannot be copied. Switching users needs confirmation,
+ * since the link's creator would see everything submitted from here (login CSRF).
  */
 export async function openLinkOfAddress(): Promise<void> {
   const link = LINK.exec(location.hash)?.[1]
@@ -177,7 +178,7 @@ export async function openLinkOfAddress(): Promise<void> {
   await signIn({ link }).catch(async (error: unknown) => {
     if (!(error instanceof Refusal) || error.code !== 'NS_E_USAGE') throw error
     if (!confirm(`${error.message}. Change to that user?`)) return
-    // without its cookie the session cannot be ended
+    // Signing out fails if the cookie is gone.
     await signOut().catch(() => localStorage.removeItem(PROOF))
     await signIn({ link })
   })

@@ -10,10 +10,10 @@ import { SignIn } from './pages/sign-in.tsx'
 import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
 import { FailureNotice, Waiting } from './parts/states.tsx'
 
-/** All that the page ever loads: once its node has stopped, a script would come from whatever listens at the port. */
+/** Every lazy import, for preloading: once the node stops, scripts would come from whatever takes its port. */
 const LATER: (() => Promise<unknown>)[] = [async () => await import('./parts/rate-chart.tsx')]
 
-/** The home page comes at once, the others when they are opened, or when there is time. */
+/** A lazily loaded page, registered for preloading. */
 function later<Props>(load: () => Promise<ComponentType<Props>>) {
   LATER.push(load)
   return lazy(async () => ({ default: await load() }))
@@ -29,10 +29,10 @@ const PeoplePage = later(async () => (await import('./pages/people.tsx')).People
 const WalletPage = later(async () => (await import('./pages/wallet/wallet.tsx')).WalletPage)
 const KeysPage = later(async () => (await import('./pages/keys.tsx')).KeysPage)
 
-/** Time after which the other pages are fetched, so that they open at once, and without the node, milliseconds. */
+/** Delay before the other pages are preloaded. */
 const SETTLED_MS = 2000
 
-// A page is a file in pages/, a line in MENU and a Route below.
+// To add a page: a file in pages/, an entry in MENU and a Route below.
 const MENU: readonly MenuEntry[] = [
   { href: '/', name: 'Home', icon: House },
   { href: '/jobs', name: 'Jobs', icon: ListChecks },
@@ -42,7 +42,7 @@ const MENU: readonly MenuEntry[] = [
   { href: '/wallet', name: 'Wallet', icon: Wallet },
   { href: '/settings', name: 'Keys', icon: KeyRound }
 ]
-const ADMIN_MENU: readonly MenuEntry[] = [{ href: '/people', name: 'People', icon: Users }]
+const ADMIN_MENU: readonly MenuEntry[] = [{ href: '/people', name: 'Users', icon: Users }]
 
 export function CoordinatorPages({ problem }: { problem: unknown }) {
   const me = useAnswer<{ user: UserView }>('/v1/auth/user')
@@ -56,7 +56,7 @@ function SignedIn({ user }: { user: UserView }) {
   useLiveLine('/v1/computing/live', job?.id)
   useEffect(() => {
     const waiting = setTimeout(() => {
-      // a page that does not come is asked for again when it is opened
+      // A failed preload is retried when the page is opened.
       for (const load of LATER) load().catch(() => undefined)
     }, SETTLED_MS)
     return () => clearTimeout(waiting)

@@ -5,7 +5,7 @@ import type { JobSchema } from '../server/api/routes/job-shapes.ts'
 import type { JobView } from '../model/job.ts'
 import { ask, isAway, Refusal } from './connection.ts'
 
-// What the node knows, with the types of its own code. Only types come from there.
+// API response types and query hooks. Only types are imported from the server.
 
 export type ListedJob = Omit<Static<typeof JobSchema>, 'run'> & { readonly run: JobView | null }
 
@@ -17,13 +17,13 @@ export interface CatalogItem {
   readonly type: 'app' | 'partitioner' | 'assembler'
   readonly description: string
   readonly status: string
-  /** where it runs; `builtin` for an engine that was not pushed, of which the rest is told too */
+  /** `builtin` for built-in engines, which also have `help` and `paramsSchema` */
   readonly platform: string
   readonly help?: string
   readonly paramsSchema?: JsonSchema
 }
 
-/** The part of JSON Schema that forms are made from. */
+/** The subset of JSON Schema that forms support. */
 export interface JsonSchema {
   readonly type?: string | readonly string[]
   readonly title?: string
@@ -51,7 +51,7 @@ export const answers = new QueryClient({
   }
 })
 
-/** An answer of the node, kept until `refresh` or until it is looked at again. */
+/** A GET request, cached until `refresh` or until the view is shown again. */
 export function useAnswer<T>(path: string | undefined, everyMs?: number): UseQueryResult<T> {
   return useQuery<T>({
     queryKey: [path ?? ''],
@@ -64,23 +64,23 @@ export function useAnswer<T>(path: string | undefined, everyMs?: number): UseQue
 interface Me {
   readonly user: UserView | undefined
   readonly isAdmin: boolean
-  /** on whose machine the coordinator runs */
+  /** owner of the coordinator's machine */
   readonly isOwner: boolean
 }
 
-/** Who is signed in, which is known before any page is shown. */
+/** The signed-in user, loaded before any page renders. */
 export function useMe(): Me {
   const user = useAnswer<{ user: UserView }>('/v1/auth/user').data?.user
   return { user, isAdmin: user?.role === 'ROLE_ADMIN', isOwner: user?.id === 'local' }
 }
 
-/** Says whose a block or template of another member is: they can give it a name that looks like that of another. */
+/** Prefixes other members' blocks and templates with their owner, to expose look-alike names. */
 export function useWhose(): (name: string, owner: string) => string {
   const { user } = useMe()
-  return (name, owner) => ([user?.id, 'local'].includes(owner) ? name : `of ${owner}: ${name}`)
+  return (name, owner) => ([user?.id, 'local'].includes(owner) ? name : `by ${owner}: ${name}`)
 }
 
-/** Asks again for all that is shown from below this path. */
+/** Refetches all queries under this path. */
 export async function refresh(path: string): Promise<void> {
   await answers.invalidateQueries({ predicate: ({ queryKey }) => String(queryKey[0]).startsWith(path) })
 }

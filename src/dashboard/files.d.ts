@@ -1,4 +1,4 @@
-// what vite makes of an import that is no code
+// Types of Vite's asset imports.
 declare module '*.svg' {
   const url: string
   export default url

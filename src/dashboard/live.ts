@@ -9,11 +9,11 @@ interface Seen {
   readonly line: Line
   readonly jobs: ReadonlyMap<string, ListedJob>
   readonly machines: ReadonlyMap<string, MachineView> | undefined
-  /** finished chunks a second of all jobs, with the time of each figure in seconds */
+  /** chunks per second across all jobs, with sample times in seconds */
   readonly rates: readonly [times: readonly number[], rates: readonly number[]]
 }
 
-/** Each chunk of a job, as a byte: its place in `CHUNK_STEPS`. The bytes change in place; `version` tells when. */
+/** One byte per chunk, indexing `CHUNK_STEPS`. Mutated in place; `version` signals changes. */
 export interface ChunkSteps {
   readonly job: string
   readonly steps: Uint8Array
@@ -29,7 +29,7 @@ const listeners = new Set<() => void>()
 let isTelling = false
 let nameCounts = new Map<string, number>()
 
-/** Tells at most once a frame, however much comes in. */
+/** Notifies listeners, throttled to about once per frame. */
 function tell(): void {
   if (isTelling) return
   isTelling = true
@@ -50,15 +50,16 @@ export const useChunkSteps = (): ChunkSteps => useSyncExternalStore(subscribe, (
 /** Whether several machines have this name. */
 export const isSharedName = (name: string): boolean => (nameCounts.get(name) ?? 0) > 1
 
-/** The newest state of a job: what was asked for, with what came since. */
+/** A fetched job merged with its live updates. */
 export function useLiveJob(asked: ListedJob | undefined): ListedJob | undefined {
   const { jobs } = useSeen()
   return asked === undefined ? undefined : { ...asked, ...jobs.get(asked.id) }
 }
 
 /**
- * Follows the node as long as this page is looked at. Hidden pages let go: a browser has few connections for all tabs.
- * @param job whose chunks are followed too
+ * Subscribes to live updates while the tab is visible. Hidden tabs disconnect, since all tabs share the browser's few
+ * connections per origin.
+ * @param job also follow this job's chunks
  */
 export function useLiveLine(path: string | undefined, job?: string): void {
   useEffect(() => {
@@ -89,7 +90,7 @@ async function read(path: string, signal: AbortSignal): Promise<void> {
         const wasAway = seen.line === 'away'
         seen = { ...seen, line: 'live' }
         tell()
-        // what changed while nothing was heard
+        // Catch up on changes missed while disconnected.
         if (wasAway) void refresh('/v1/')
       }
       for await (const event of events(from, signal, opened)) take(event)
@@ -100,7 +101,7 @@ async function read(path: string, signal: AbortSignal): Promise<void> {
         return
       }
       if (isUnknown(error) && from.includes('?')) {
-        // the job in the address is not there; all else goes on
+        // The job in the URL does not exist; subscribe without it.
         from = from.split('?', 1)[0] ?? ''
         continue
       }
@@ -113,7 +114,7 @@ async function read(path: string, signal: AbortSignal): Promise<void> {
 
 function take({ event, data }: LiveEvent): void {
   if (event === 'jobs') takeJobs(data as readonly ListedJob[])
-  // a job was removed, or one that does not run yet was made, changed or removed
+  // A job was removed, or a draft was created, changed or removed.
   if (event === 'lists') refreshJobs()
   if (event === 'machines') takeMachines(data as { changed: readonly MachineView[]; gone: readonly string[] })
   if (event === 'chunks') takeChunks(data as ChunkNews)
@@ -126,7 +127,7 @@ function takeJobs(news: readonly ListedJob[]): void {
   if (isNew) refreshJobs()
 }
 
-/** Shortest time between two questions for the lists of jobs, however many begin and end, milliseconds. */
+/** Minimum interval between refetches of job lists. */
 const LISTS_MS = 2000
 let askedAt = 0
 let asking: ReturnType<typeof setTimeout> | undefined

@@ -11,14 +11,14 @@ import { isLink, role, styleNonce, openLinkOfAddress } from './connection.ts'
 import { answers } from './data.ts'
 import { theme } from './theme.ts'
 
-// a package that makes styles looks for the nonce there
+// A style-injecting dependency reads the nonce from this global.
 Object.assign(globalThis, { __webpack_nonce__: styleNonce })
 
-// a node is one or the other, and the page has only what its node needs
+// Load only the pages for this node's role.
 const Pages =
   role === 'worker' ? (await import('./worker.tsx')).WorkerPages : (await import('./coordinator.tsx')).CoordinatorPages
 
-// a link that is opened in the tab of this page changes only the last part of its address
+// A sign-in link opened in this tab changes only the fragment, which does not reload.
 addEventListener('hashchange', () => {
   if (isLink(location.hash)) location.reload()
 })

@@ -1,6 +1,6 @@
 import { createTheme, Drawer, type MantineColorsTuple, Modal } from '@mantine/core'
 
-/** The one colour that means "here" and "now": links, buttons, work that runs. */
+/** The accent colour, for links, buttons and running work. */
 const iris: MantineColorsTuple = [
   '#f1f1fd',
   '#e2e2fa',
@@ -14,7 +14,7 @@ const iris: MantineColorsTuple = [
   '#3b389f'
 ]
 
-/** What is dark, from text to ground, in the tint of the surfaces in style.css. */
+/** The dark palette, from text to background, tinted like the surfaces in style.css. */
 const dark: MantineColorsTuple = [
   '#ececf4',
   '#c9c9d8',
@@ -28,7 +28,7 @@ const dark: MantineColorsTuple = [
   '#0f0f15'
 ]
 
-/** A cross says nothing to a screen reader. */
+/** Labels the close icon for screen readers. */
 const closable = { defaultProps: { closeButtonProps: { 'aria-label': 'Close' } } }
 
 export const theme = createTheme({

@@ -1,7 +1,7 @@
 import type { JobView } from '../model/job.ts'
 import type { ListedJob } from './data.ts'
 
-/** Numbers, times and states as people read them. */
+/** Formatting of numbers, times and states. */
 
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 
@@ -11,7 +11,7 @@ export const count = (value: number): string => whole.format(value)
 export const countOf = (value: number, noun: string, plural = `${noun}s`): string =>
   `${count(value)} ${value === 1 ? noun : plural}`
 
-/** Two digits that matter: 0.0028, 1.4, 320. */
+/** Two or three significant digits: 0.0028, 1.4, 320. */
 export function short(value: number): string {
   if (value === 0) return '0'
   if (Math.abs(value) >= 100) return whole.format(value)
@@ -85,10 +85,9 @@ function startOfDay(time: number): number {
   return new Date(time).setHours(0, 0, 0, 0)
 }
 
-/** What an app runs in. */
 export const PLATFORM_WORDS: Readonly<Record<string, string>> = {
   docker: 'containers',
-  host: 'programs of the machine',
+  host: 'host programs',
   wasm: 'WebAssembly',
   'python-wasm': 'Python in WebAssembly'
 }
@@ -98,11 +97,11 @@ export type Tone = 'quiet' | 'busy' | 'good' | 'bad' | 'waiting'
 const JOB_WORDS: Readonly<Record<string, readonly [word: string, tone: Tone]>> = {
   DRAFT: ['Draft', 'quiet'],
   SUBMITTED: ['Starting', 'busy'],
-  PARTITIONING: ['Cutting', 'busy'],
+  PARTITIONING: ['Partitioning', 'busy'],
   RUNNING: ['Running', 'busy'],
   STALLED: ['Waiting', 'waiting'],
-  SETTLING: ['Last checks', 'busy'],
-  ASSEMBLING: ['Joining', 'busy'],
+  SETTLING: ['Verifying', 'busy'],
+  ASSEMBLING: ['Assembling', 'busy'],
   DELIVERING: ['Delivering', 'busy'],
   COMPLETED: ['Done', 'good'],
   FAILED: ['Failed', 'bad'],
@@ -123,5 +122,5 @@ export function progressOf(run: JobView | null): number {
   return run.chunks.total === 0 ? 0 : run.chunks.done / run.chunks.total
 }
 
-/** Ids are long; their beginning is enough for people and for commands. */
+/** An id prefix, long enough for display and for the CLI. */
 export const shortId = (id: string): string => id.slice(0, 10)

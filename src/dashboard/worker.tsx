@@ -16,7 +16,7 @@ const MENU: readonly MenuEntry[] = [
   { href: '/settings/limits', name: 'Limits', icon: SlidersHorizontal }
 ]
 
-/** Time between two looks at the worker, which has one reader and little to say, milliseconds. */
+/** Polling suffices: a worker has one viewer and little state. */
 const LOOK_MS = 1000
 
 export function WorkerPages({ problem }: { problem: unknown }) {

@@ -11,7 +11,7 @@ import { PageHead, Panel } from '../parts/shell.tsx'
 import { Answer, Empty, sentence } from '../parts/states.tsx'
 import { PLATFORM_WORDS } from '../words.ts'
 
-const KINDS = { app: 'App', partitioner: 'Cuts the input', assembler: 'Joins the results' } as const
+const KINDS = { app: 'App', partitioner: 'Partitioner', assembler: 'Assembler' } as const
 
 export function AppsPage() {
   const apps = useAnswer<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
@@ -23,11 +23,11 @@ export function AppsPage() {
     <>
       <PageHead
         title="Apps and engines"
-        about="An app turns one chunk into a result. Engines cut the input and join the results."
+        about="An app turns one chunk into a result. Engines partition the input and assemble the results."
         commands={{
-          'Make an app': 'nightshift app new hello',
-          'Try it here': 'nightshift app test hello --input FILE',
-          'Bring it here': 'nightshift app push hello'
+          'Create an app': 'nightshift app new hello',
+          'Test it locally': 'nightshift app test hello --input FILE',
+          'Push it': 'nightshift app push hello'
         }}
       />
       <Stack gap="lg">
@@ -36,8 +36,8 @@ export function AppsPage() {
           <Answer of={apps}>{({ apps: all }) => <Blocks blocks={[...all, ...(pushed ?? [])]} />}</Answer>
         </Panel>
         <div className="pair">
-          <BuiltIn title="Built in, to cut the input" engines={builtin} kind="partitioner" />
-          <BuiltIn title="Built in, to join results" engines={builtin} kind="assembler" />
+          <BuiltIn title="Built-in partitioners" engines={builtin} kind="partitioner" />
+          <BuiltIn title="Built-in assemblers" engines={builtin} kind="assembler" />
         </div>
       </Stack>
     </>
@@ -45,20 +45,20 @@ export function AppsPage() {
 }
 
 const UNISOLATED = 'this coordinator cannot isolate apps: outside of a container this one can do everything you can'
-const isTrusted = (why: string): boolean => confirm(`${sentence(why)} Do you trust who made it?`)
+const isTrusted = (why: string): boolean => confirm(`${sentence(why)} Do you trust its author?`)
 
 function DropBlock() {
   const push = async (folder: ReturnType<typeof droppedFolder>): Promise<void> => {
     try {
       const { name, files } = await folder
       const { kind, data, leftOut } = await packed(files)
-      // no question comes for what the coordinator has
+      // Ask now: no approval is requested for blocks already on the coordinator.
       const { isUnisolated } = await ask<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
       if (isUnisolated && !isTrusted(UNISOLATED)) return
       const hidden =
         leftOut === undefined ? '' : `. Hidden files such as ${leftOut} need "nightshift app push --hidden"`
-      const [path, done] = [`/v1/dev/${kind}`, `It is here, and jobs can use it${hidden}`]
-      // one yes counts for all
+      const [path, done] = [`/v1/dev/${kind}`, `Pushed and ready to use${hidden}`]
+      // That approval covers all other risks.
       await ask('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
         () => showDone(done),
         async (error: unknown) => {
@@ -95,7 +95,7 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
   if (blocks.length === 0)
     return (
       <Empty icon={<Box />} title="None yet">
-        <code>nightshift app new hello</code> makes a folder with an app that runs as it is. Drop it above.
+        <code>nightshift app new hello</code> creates a working example app. Drop it above.
       </Empty>
     )
   return (
@@ -123,7 +123,7 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
         { title: 'Kind', isExtra: true, width: 150, show: ({ type }) => KINDS[type] },
         { title: 'Runs in', isExtra: true, width: 170, show: ({ platform }) => PLATFORM_WORDS[platform] ?? platform },
         {
-          title: 'Jobs may use it',
+          title: 'Active',
           width: 130,
           show: ({ id, type, status }) => (
             <Switch

@@ -17,10 +17,10 @@ import { type JobListAnswer, useFoundJobs, useJobColumns } from './jobs/jobs.tsx
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
 
-/** Problems that are shown at once, so that the rest of the page stays in sight. */
+/** Keeps the rest of the page visible. */
 const MOST_PROBLEMS = 5
 
-/** Jobs that go on or failed: there may be any number of later ones. */
+/** Active and failed jobs are queried separately, since they may not be among the latest. */
 const OPEN = {
   state: ['SUBMITTED', 'PARTITIONING', 'RUNNING', 'STALLED', 'SETTLING', 'ASSEMBLING', 'DELIVERING', 'FAILED'],
   pagination: { limit: 50 }
@@ -44,7 +44,7 @@ export function HomePage() {
       <PageHead
         title="Home"
         about={summary(running, machines)}
-        commands={{ 'The same in a terminal': 'nightshift status', 'All machines': 'nightshift node list' }}
+        commands={{ Status: 'nightshift status', 'All machines': 'nightshift node list' }}
       >
         <Button component={Link} href="/new" leftSection={<Plus size={16} />}>
           New job
@@ -84,9 +84,9 @@ export function HomePage() {
                 ))}
               </Stack>
             </Panel>
-            <Panel title="Chunks a second" aside={<Text className="numbers">{short(rates[1].at(-1) ?? 0)}</Text>}>
+            <Panel title="Chunks per second" aside={<Text className="numbers">{short(rates[1].at(-1) ?? 0)}</Text>}>
               <Suspense fallback={<Waiting />}>
-                <RateChart label="Chunks a second" data={rates} />
+                <RateChart label="Chunks per second" data={rates} />
               </Suspense>
             </Panel>
           </SimpleGrid>
@@ -150,7 +150,7 @@ interface Problem {
 
 const DAY_MS = 86_400_000
 
-/** What a person should look at, with what to do. */
+/** Jobs and machines that need attention. */
 const problemsOf = (jobs: readonly ListedJob[], machines: readonly MachineView[]): readonly Problem[] =>
   [...jobs.map(problemOfJob), ...machines.map(problemOfMachine)].filter(it => it !== undefined)
 
@@ -170,15 +170,15 @@ function problemOfMachine(machine: MachineView): Problem | undefined {
     return {
       href,
       tone: 'quiet',
-      state: 'Away',
-      title: `${nameOf(machine)} is missing`,
-      text: `Seen ${since(machine.since)}. Turn it on, or run "nightshift doctor" there to see why it does not come.`
+      state: 'Offline',
+      title: `${nameOf(machine)} is offline`,
+      text: `Last seen ${since(machine.since)}. Turn it on, or run "nightshift doctor" there to find the cause.`
     }
-  if (machine.banned) return { href, tone: 'bad', state: 'Barred', title: nameOf(machine), text: conditionOf(machine) }
+  if (machine.banned) return { href, tone: 'bad', state: 'Banned', title: nameOf(machine), text: conditionOf(machine) }
   return undefined
 }
 
-/** The first minutes: a result to see before anything has to be understood. */
+/** First-run panel that offers the sample job. */
 function Welcome() {
   const [, go] = useLocation()
   const [error, setError] = useState<unknown>()
@@ -194,15 +194,15 @@ function Welcome() {
         Welcome to the night shift
       </Title>
       <Text mt={6} maw={560}>
-        Your machines can now share big pieces of work. See it happen first: the sample cuts a picture into 25 tiles,
-        has your machines paint them, and puts them together. It takes about a minute.
+        Your machines can now share large jobs. Try the sample first: it splits an image into 25 tiles, renders them on
+        your machines and assembles the result. It takes about a minute.
       </Text>
       <Group mt="lg">
         <Button size="md" leftSection={<Play size={17} />} loading={isStarting} onClick={() => void start()}>
           Run the sample
         </Button>
         <Button size="md" variant="default" component={Link} href="/new">
-          Run something of my own
+          Create a job
         </Button>
       </Group>
       {error !== undefined && <FailureNotice error={error} />}

@@ -12,21 +12,21 @@ import { PageHead, Panel } from '../parts/shell.tsx'
 import { Answer, Empty, Notice, Quiet } from '../parts/states.tsx'
 import { moment, since } from '../words.ts'
 
-/** One's own keys for programs, and keys for places where one's data is. */
+/** The user's API keys and storage secrets. */
 export function KeysPage() {
   const { user } = useMe()
   return (
     <>
       <PageHead
         title="Keys"
-        about="For programs that use this coordinator, and for places where your data is"
+        about="API keys for this coordinator, and credentials for your storage"
         commands={{
-          'Make a key': 'nightshift key create laptop --expires 90d',
+          'Create a key': 'nightshift key create laptop --expires 90d',
           'Store a secret': 'nightshift secret set my-bucket --type s3'
         }}
       />
       <Stack gap="lg">
-        <Panel title="Keys for programs">{user !== undefined && <KeyList userId={user.id} />}</Panel>
+        <Panel title="API keys">{user !== undefined && <KeyList userId={user.id} />}</Panel>
         <Secrets />
       </Stack>
     </>
@@ -37,7 +37,7 @@ const LIFETIMES = [
   { value: '7', label: 'a week' },
   { value: '90', label: 'three months' },
   { value: '365', label: 'a year' },
-  { value: '0', label: 'until it is ended' }
+  { value: '0', label: 'until revoked' }
 ]
 
 export function KeyList({ userId }: { userId: string }) {
@@ -47,7 +47,7 @@ export function KeyList({ userId }: { userId: string }) {
   const [made, setMade] = useState<string>()
   const make = async (): Promise<void> => {
     const expiresIn = days === '0' ? {} : { expiresIn: Number(days) * 86_400 }
-    const answer = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was made`, {
+    const answer = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, {
       name,
       userId,
       ...expiresIn
@@ -68,25 +68,21 @@ export function KeyList({ userId }: { userId: string }) {
               idOf={({ id }) => id}
               columns={[
                 { title: 'Key', show: key => key.name },
-                { title: 'Made', isExtra: true, show: ({ issuedAt }) => since(issuedAt) },
-                { title: 'Ends', show: ({ expiresAt }) => (expiresAt === null ? 'never' : moment(expiresAt)) },
+                { title: 'Created', isExtra: true, show: ({ issuedAt }) => since(issuedAt) },
+                { title: 'Expires', show: ({ expiresAt }) => (expiresAt === null ? 'never' : moment(expiresAt)) },
                 {
-                  title: 'End it',
+                  title: 'Revoke',
                   isNumber: true,
                   show: key => (
                     <Button
                       size="compact-xs"
                       variant="default"
-                      aria-label={`End the key ${key.name}`}
+                      aria-label={`Revoke the key ${key.name}`}
                       onClick={() =>
-                        void act(
-                          'POST',
-                          `/v1/auth/api_keys/${key.id}/revoke`,
-                          `The key ${key.name} does not work any more`
-                        )
+                        void act('POST', `/v1/auth/api_keys/${key.id}/revoke`, `The key ${key.name} was revoked`)
                       }
                     >
-                      End
+                      Revoke
                     </Button>
                   )
                 }
@@ -109,9 +105,9 @@ export function KeyList({ userId }: { userId: string }) {
             value={name}
             onChange={event => setName(event.currentTarget.value)}
           />
-          <Select label="Works for" data={LIFETIMES} value={days} onChange={setDays} allowDeselect={false} w={160} />
+          <Select label="Valid for" data={LIFETIMES} value={days} onChange={setDays} allowDeselect={false} w={160} />
           <Button type="submit" variant="default" disabled={name.trim() === ''} leftSection={<KeyRound size={15} />}>
-            Make
+            Create
           </Button>
         </Group>
       </form>
@@ -124,13 +120,13 @@ export function KeyList({ userId }: { userId: string }) {
   )
 }
 
-/** A key is shown once, with what its owner does with it. */
+/** Shows a new key once, with instructions for using it. */
 export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: string; onDone: () => void }) {
   const isLocal = ['127.0.0.1', 'localhost', '[::1]'].includes(location.hostname)
   return (
     <Stack>
       <Text size="sm">
-        Give this key to {name}. It is shown only now. They can sign in to this page with it, or use it on their
+        Give this key to {name}. It is shown only now. They can sign in to the dashboard with it, or use it on their
         machine:
       </Text>
       <Command label="The key" text={apiKey} />
@@ -138,7 +134,7 @@ export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: strin
       {isLocal && (
         <Notice tone="waiting">
           This address works on this machine only. To let others in, start the coordinator with --api-listen and a
-          certificate; the page for operators in the documentation says how.
+          certificate; see the operator documentation.
         </Notice>
       )}
       <Button onClick={onDone}>Done</Button>
@@ -147,7 +143,7 @@ export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: strin
 }
 
 const TYPES = [
-  { value: 's3', label: 'S3, or a service like it' },
+  { value: 's3', label: 'S3 or compatible' },
   { value: 'gcp', label: 'Google Cloud' },
   { value: 'storj', label: 'Storj' },
   { value: 'http', label: 'a web server' },
@@ -158,9 +154,9 @@ function Secrets() {
   const secrets = useAnswer<{ secrets: readonly SecretView[] }>('/v1/auth/secrets')
   return (
     <Panel
-      title="Keys for your data"
+      title="Secrets"
       aside={
-        <DialogButton label="Store a key" size="xs" variant="default">
+        <DialogButton label="Add a secret" size="xs" variant="default">
           {close => <NewSecret onDone={close} />}
         </DialogButton>
       }
@@ -174,12 +170,12 @@ function Secrets() {
             </Empty>
           ) : (
             <Rows
-              label="Stored keys"
+              label="Stored secrets"
               rows={all}
               idOf={({ id, secretType }) => `${secretType} ${id}`}
               columns={[
                 { title: 'Name', show: ({ id }) => id },
-                { title: 'For', show: ({ secretType }) => secretType },
+                { title: 'Type', show: ({ secretType }) => secretType },
                 {
                   title: 'Delete',
                   isNumber: true,
@@ -217,7 +213,7 @@ function NewSecret({ onDone }: { onDone: () => void }) {
   return (
     <DialogForm verb="Store" isReady={id !== '' && secretKey !== ''} onSend={store}>
       <TextInput label="Name" required value={id} onChange={event => setId(event.currentTarget.value)} />
-      <Select label="For" data={TYPES} value={secretType} onChange={setType} allowDeselect={false} />
+      <Select label="Type" data={TYPES} value={secretType} onChange={setType} allowDeselect={false} />
       <TextInput label="Access key" value={accessKey} onChange={event => setAccessKey(event.currentTarget.value)} />
       <PasswordInput
         label="Secret key"
@@ -228,8 +224,8 @@ function NewSecret({ onDone }: { onDone: () => void }) {
       />
       {secretType === 's3' && (
         <TextInput
-          label="Server"
-          description="Empty for Amazon; else the address of the service that speaks S3"
+          label="Endpoint"
+          description="URL of an S3-compatible service; leave empty for AWS"
           placeholder="https://"
           value={endpoint}
           onChange={event => setEndpoint(event.currentTarget.value.trim())}

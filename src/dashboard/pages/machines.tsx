@@ -17,11 +17,11 @@ import { byc, count, countOf, memory, moment, PLATFORM_WORDS, since, type Tone }
 import { LoadPanels } from './machine-load.tsx'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
-  if (machine.banned) return ['Barred', 'bad']
+  if (machine.banned) return ['Banned', 'bad']
   if (machine.dismissed) return ['Dismissed', 'quiet']
-  if (!machine.connected) return ['Away', 'quiet']
+  if (!machine.connected) return ['Offline', 'quiet']
   if (machine.suspended !== undefined) return ['Paused', 'waiting']
-  if (machine.refusal !== undefined) return ['Refuses', 'waiting']
+  if (machine.refusal !== undefined) return ['Declining', 'waiting']
   return machine.running > 0 ? ['Busy', 'busy'] : ['Idle', 'good']
 }
 
@@ -41,11 +41,11 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
   },
   { title: 'State', show: machine => <MachineState machine={machine} />, width: 110 },
   {
-    title: 'Whose',
+    title: 'Owner',
     show: ({ own, operator }) => {
       if (own) return isOwner ? 'yours' : 'the owner’s'
-      // a stranger can call themselves "yours"
-      return operator === '' ? 'somebody’s' : `somebody’s: ${operator}`
+      // The operator name is untrusted, and could be "yours".
+      return operator === '' ? 'third party' : `third party: ${operator}`
     },
     isExtra: true
   },
@@ -64,7 +64,7 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
   },
   { title: 'Results', show: ({ accepted }) => count(accepted), isNumber: true, isExtra: true },
   { title: 'Wrong', show: ({ strikes }) => (strikes === 0 ? '' : count(strikes)), isNumber: true, isExtra: true },
-  { title: 'Seen', show: ({ connected, since: at }) => (connected ? 'now' : since(at)), isNumber: true }
+  { title: 'Last seen', show: ({ connected, since: at }) => (connected ? 'now' : since(at)), isNumber: true }
 ]
 
 export function MachinesPage() {
@@ -78,11 +78,11 @@ export function MachinesPage() {
       <PageHead
         title="Machines"
         about={
-          here.length === 0 ? undefined : `${countOf(here.length, 'machine')} here, with ${countOf(cores, 'core')}`
+          here.length === 0 ? undefined : `${countOf(here.length, 'machine')} online, with ${countOf(cores, 'core')}`
         }
         commands={{
           'All machines': 'nightshift node list',
-          'What each has': 'nightshift node list --show capacity,reputation'
+          'Capacity and reputation': 'nightshift node list --show capacity,reputation'
         }}
       >
         <AddMachineButton isMain />
@@ -123,9 +123,7 @@ function Actions({ machine }: { machine: MachineView }) {
   return (
     <>
       {dismissed && (
-        <Button onClick={() => void act('DELETE', `${path}/dismissed`, `${name} gets work again`)}>
-          Give it work again
-        </Button>
+        <Button onClick={() => void act('DELETE', `${path}/dismissed`, `${name} gets work again`)}>Reinstate</Button>
       )}
       <Menu position="bottom-end">
         <Menu.Target>
@@ -139,19 +137,19 @@ function Actions({ machine }: { machine: MachineView }) {
               void act(
                 own ? 'DELETE' : 'PUT',
                 `${path}/own`,
-                own ? `${name} is a stranger's machine again` : `${name} is one of your own machines`
+                own ? `${name} is no longer one of your own machines` : `${name} is one of your own machines`
               )
             }
           >
-            {own ? 'It is not mine' : 'It is mine'}
+            {own ? 'Unmark as own' : 'Mark as own'}
           </Menu.Item>
           {!dismissed && (
             <>
-              <Menu.Item onClick={() => dismiss(`${name} finishes what it runs, and gets no more`, false)}>
-                Give it no more work
+              <Menu.Item onClick={() => dismiss(`${name} will finish its tasks and get no new ones`, false)}>
+                Dismiss after current tasks
               </Menu.Item>
-              <Menu.Item color="red" onClick={() => dismiss(`What ${name} ran goes to other machines`, true)}>
-                Take its work away now
+              <Menu.Item color="red" onClick={() => dismiss(`Tasks of ${name} are being reassigned`, true)}>
+                Dismiss immediately
               </Menu.Item>
             </>
           )}
@@ -161,7 +159,7 @@ function Actions({ machine }: { machine: MachineView }) {
   )
 }
 
-/** Results by the name of the app. An app that was changed counts from the start again, which is of no matter here. */
+/** Result counts by app name, summed over all of an app's hashes. */
 function byName(passes: MachineRecord['passes']): readonly (readonly [app: string, results: number])[] {
   const found = new Map<string, number>()
   for (const [app, results] of Object.entries(passes)) {
@@ -192,27 +190,26 @@ export function MachinePage({ peer }: { peer: string }) {
                 </Group>
               }
               commands={{
-                'All that is known of it': `nightshift node describe ${shortPeer(machine.peer)}`,
-                'It is yours': `nightshift node own ${shortPeer(machine.peer)}`,
-                'It is not yours': `nightshift node own ${shortPeer(machine.peer)} --remove`,
-                'It gets no more work': `nightshift node dismiss ${shortPeer(machine.peer)}`,
-                'It gets work again': `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
+                Details: `nightshift node describe ${shortPeer(machine.peer)}`,
+                'Mark as own': `nightshift node own ${shortPeer(machine.peer)}`,
+                'Unmark as own': `nightshift node own ${shortPeer(machine.peer)} --remove`,
+                Dismiss: `nightshift node dismiss ${shortPeer(machine.peer)}`,
+                Reinstate: `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
               }}
             >
               {isAdmin && <Actions machine={machine} />}
             </PageHead>
             <Stack gap="lg">
               {!machine.connected && !machine.banned && (
-                <Panel title="It is missing">
+                <Panel title="Offline">
                   <Text size="sm">
-                    It was here last {since(machine.since)}. See whether it is on and has a network, and run{' '}
-                    <code>nightshift doctor</code> on it: that says what is wrong and what to do. Its unfinished chunks
-                    went to other machines.
+                    Last seen {since(machine.since)}. Check its power and network, and run{' '}
+                    <code>nightshift doctor</code> on it for a diagnosis. Its unfinished chunks went to other machines.
                   </Text>
                 </Panel>
               )}
               {machine.refusal !== undefined && (
-                <Panel title="Why it takes no work from here">
+                <Panel title="Why it declines work">
                   <Text size="sm">{sentence(machine.refusal.text)}</Text>
                 </Panel>
               )}
@@ -222,55 +219,55 @@ export function MachinePage({ peer }: { peer: string }) {
                     {count(machine.running)}
                   </Figure>
                   <Figure name="Queued">{count(machine.queued)}</Figure>
-                  <Figure name="Right results">{count(machine.accepted)}</Figure>
+                  <Figure name="Accepted results">{count(machine.accepted)}</Figure>
                   <Figure name="Wrong results">{count(machine.strikes)}</Figure>
                   <Figure name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</Figure>
                 </div>
               </Panel>
               {machine.connected && <LoadPanels machine={machine} />}
-              <Panel title="What it offers">
+              <Panel title="Resources">
                 <Facts
                   facts={{
                     CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
                     Memory: memory(machine.memoryMiB),
                     Disk: memory(machine.diskMiB),
-                    ...(machine.gpus.length === 0 ? {} : { Graphics: machine.gpus.join(', ') }),
-                    Runs:
+                    ...(machine.gpus.length === 0 ? {} : { GPUs: machine.gpus.join(', ') }),
+                    Platforms:
                       machine.platforms.map(platform => PLATFORM_WORDS[platform] ?? platform).join(', ') ||
                       'nothing yet',
                     Trust: machine.own
                       ? 'your own machine'
                       : machine.trusted
-                        ? 'named by you'
-                        : 'checked like a stranger',
+                        ? 'allowlisted'
+                        : 'untrusted; results are verified',
                     ...(machine.freeUntil === undefined ? {} : { 'Free until': moment(machine.freeUntil) }),
                     Id: <code>{machine.peer}</code>
                   }}
                 />
               </Panel>
               {Object.keys(passes).length > 0 && (
-                <Panel title="What it ran">
+                <Panel title="Results by app">
                   <Rows
                     label="Apps"
                     rows={byName(passes)}
                     idOf={([app]) => app}
                     columns={[
                       { title: 'App', show: ([app]) => app },
-                      { title: 'Right results', isNumber: true, show: ([, times]) => count(times) }
+                      { title: 'Accepted results', isNumber: true, show: ([, times]) => count(times) }
                     ]}
                   />
                 </Panel>
               )}
               {incidents.length > 0 && (
-                <Panel title="What is held against it">
+                <Panel title="Incidents">
                   <Rows
                     label="Incidents"
                     rows={incidents}
                     idOf={incident => JSON.stringify(incident)}
                     columns={[
-                      { title: 'When', show: ({ at }) => moment(at), width: 140 },
+                      { title: 'Time', show: ({ at }) => moment(at), width: 140 },
                       {
-                        title: 'What',
+                        title: 'Reason',
                         show: ({ jobId, chunk, reason }) => (
                           <>
                             {sentence(reason.text)}{' '}

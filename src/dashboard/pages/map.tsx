@@ -15,7 +15,7 @@ const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)' 
 interface Run {
   readonly isRunning: boolean
   readonly ended: number
-  /** the end of what commands printed */
+  /** tail of the commands' output */
   readonly output: string
   readonly status: readonly string[]
   readonly error?: unknown

@@ -30,20 +30,19 @@ export function PeoplePage() {
       )
     },
     {
-      title: 'May',
-      show: user =>
-        user.disabled ? <State tone="bad">Nothing</State> : isAdmin(user) ? 'everything' : 'run jobs of their own',
+      title: 'Role',
+      show: user => (user.disabled ? <State tone="bad">Disabled</State> : isAdmin(user) ? 'Administrator' : 'Member'),
       width: 190,
       isExtra: true
     },
     { title: 'This month', isNumber: true, show: ({ spent }) => byc(spent[thisMonth()] ?? 0) },
     {
-      title: 'Limit a month',
+      title: 'Monthly limit',
       isNumber: true,
       show: ({ monthlyLimit }) => (monthlyLimit === null ? 'none' : byc(monthlyLimit))
     },
     {
-      title: 'Signed in',
+      title: 'Last sign-in',
       isNumber: true,
       isExtra: true,
       show: ({ id, lastLogin }) => (id !== 'local' && lastLogin === null ? 'never' : since(lastLogin))
@@ -52,12 +51,12 @@ export function PeoplePage() {
   return (
     <>
       <PageHead
-        title="People"
+        title="Users"
         about="Who may use this coordinator, and how much"
         commands={{
-          Everybody: 'nightshift user list',
-          'Add somebody': 'nightshift user add ada --monthly-limit 100',
-          'A key for them': 'nightshift key create laptop --user ada'
+          'All users': 'nightshift user list',
+          'Add a user': 'nightshift user add ada --monthly-limit 100',
+          'Create their API key': 'nightshift key create laptop --user ada'
         }}
       >
         <AddPerson />
@@ -67,7 +66,7 @@ export function PeoplePage() {
           {({ users }) => (
             <>
               <Rows
-                label="People"
+                label="Users"
                 rows={users}
                 columns={columns}
                 idOf={({ id }) => id}
@@ -100,7 +99,7 @@ function PersonPage({ user }: { user: UserView }) {
   const path = `/v1/auth/users/${user.id}`
   return (
     <Stack gap="xl">
-      <Section title="What their jobs cost, in BYC">
+      <Section title="Spending, in BYC">
         {Object.keys(user.spent).length === 0 ? (
           <Quiet>Nothing so far.</Quiet>
         ) : (
@@ -108,17 +107,17 @@ function PersonPage({ user }: { user: UserView }) {
         )}
       </Section>
       <AmountForm
-        label="Limit a month"
+        label="Monthly limit"
         description="ByteChips; empty means none"
         first={user.monthlyLimit}
         verb="Set"
         onSend={limit => act('PATCH', path, 'The limit was changed', { monthlyLimit: limit })}
       />
       <AmountForm
-        label="Fill up their purse"
+        label="Top up account"
         description="New ByteChips, which they can spend here"
         first="100"
-        verb="Give"
+        verb="Top up"
         onSend={amount =>
           act('POST', '/v1/wallet/topup', `${nameOf(user)} got ${byc(amount ?? 0)}`, { amount, userId: user.id })
         }
@@ -130,15 +129,12 @@ function PersonPage({ user }: { user: UserView }) {
         <Button
           variant="default"
           onClick={() =>
-            void act(
-              'PATCH',
-              path,
-              user.disabled ? `${nameOf(user)} may sign in again` : `${nameOf(user)} may not sign in any more`,
-              { disabled: !user.disabled }
-            )
+            void act('PATCH', path, user.disabled ? `${nameOf(user)} was enabled` : `${nameOf(user)} was disabled`, {
+              disabled: !user.disabled
+            })
           }
         >
-          {user.disabled ? 'Let them in again' : 'Shut them out'}
+          {user.disabled ? 'Enable user' : 'Disable user'}
         </Button>
       )}
     </Stack>
@@ -174,7 +170,7 @@ function AmountForm({ label, description, first, verb, onSend }: AmountFormProps
 
 function AddPerson() {
   return (
-    <DialogButton label="Add a person" leftSection={<UserPlus size={16} />}>
+    <DialogButton label="Add a user" leftSection={<UserPlus size={16} />}>
       {close => <NewPerson onDone={close} />}
     </DialogButton>
   )
@@ -192,7 +188,7 @@ function NewPerson({ onDone }: { onDone: () => void }) {
     .replaceAll(/^-|-$/g, '')
   const add = async (): Promise<void> => {
     const status = await act<{ isUnisolated: boolean }>('GET', '/v1/computing/status', '')
-    // no question comes for what they send
+    // Ask now: the new user's jobs will run without approval.
     const why = `This coordinator cannot isolate apps: jobs of ${name} could do everything you can.`
     if (status === undefined || (status.isUnisolated && !confirm(`${why} Do you trust them as yourself?`))) return
     const monthlyLimit = limit === '' ? null : String(limit)
@@ -203,27 +199,27 @@ function NewPerson({ onDone }: { onDone: () => void }) {
   }
   if (key !== undefined) return <HandOver name={name} apiKey={key} onDone={onDone} />
   return (
-    <DialogForm verb="Add, and make a key" isReady={id !== ''} onSend={add}>
+    <DialogForm verb="Add and create a key" isReady={id !== ''} onSend={add}>
       <TextInput
         label="Name"
         data-autofocus
         required
         value={name}
-        description={id === '' ? undefined : `Known to commands as ${id}`}
+        description={id === '' ? undefined : `User id: ${id}`}
         onChange={event => setName(event.currentTarget.value)}
       />
       <Select
-        label="May"
+        label="Role"
         allowDeselect={false}
         data={[
-          { value: 'member', label: 'run jobs of their own' },
-          { value: 'admin', label: 'everything that you may' }
+          { value: 'member', label: 'Member' },
+          { value: 'admin', label: 'Administrator' }
         ]}
         value={role}
         onChange={setRole}
       />
       <NumberInput
-        label="Limit a month"
+        label="Monthly limit"
         description="ByteChips that their jobs may cost; empty means none"
         min={0}
         value={limit}

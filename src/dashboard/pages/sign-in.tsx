@@ -5,7 +5,7 @@ import { Command } from '../parts/command.tsx'
 import { Brand } from '../parts/shell.tsx'
 import { FailureNotice, Quiet } from '../parts/states.tsx'
 
-/** @param problem why the link that was opened does not work */
+/** @param problem why the sign-in link failed */
 export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn: () => void }) {
   const [apiKey, setApiKey] = useState('')
   const [error, setError] = useState(problem)
@@ -23,7 +23,9 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
           <Title order={1} size="h3">
             Sign in
           </Title>
-          <Quiet mt={4}>On the machine where this {role} runs, this command opens the page and signs you in:</Quiet>
+          <Quiet mt={4}>
+            On the machine where this {role} runs, this command opens the dashboard and signs you in:
+          </Quiet>
         </div>
         <Command text={role === 'worker' ? 'nightshift open --worker' : 'nightshift open'} />
         {role === 'coordinator' && (

@@ -6,9 +6,9 @@ import { sentence } from './states.tsx'
 const CLOSE = { 'aria-label': 'Close' }
 
 /**
- * Has the node do something, and says so, or why not.
- * @param done what to say; empty where the page shows it anyway
- * @returns its answer, or undefined when it refused
+ * Sends a request and shows a success or error notification.
+ * @param done success message; empty for none
+ * @returns the response, or undefined on failure
  */
 export async function act<T = object>(
   method: string,

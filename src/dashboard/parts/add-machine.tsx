@@ -11,7 +11,7 @@ import { DialogButton } from './dialog.tsx'
 import { nameOf } from './houses.tsx'
 import { Answer, Quiet } from './states.tsx'
 
-/** Says what to type on a machine that shall take part. Only administrators may add one. */
+/** Shows the join command for a new machine. Administrators only. */
 export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
   const { isAdmin } = useMe()
   if (!isAdmin) return null
@@ -27,12 +27,12 @@ export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
   )
 }
 
-/** A code is shown for so long, milliseconds: the rest of its hour is for the walk to the other machine. */
+/** The code is replaced this often, so that most of its one-hour lifetime remains. */
 const FRESH_MS = 600_000
 
 function HowToJoin() {
   const { machines } = useSeen()
-  // a stranger can come at any time, and under the name that is waited for
+  // Own machines only: an untrusted worker could connect under the expected name.
   const here = [...(machines?.values() ?? [])].filter(({ connected, own }) => connected && own)
   const [before] = useState(() => new Set(here.map(({ peer }) => peer)))
   const code = useQuery({
@@ -51,7 +51,7 @@ function HowToJoin() {
           <Command text={`echo ${text} | nightshift join -`} />
           <Group align="flex-start" wrap="nowrap">
             <Box visibleFrom="sm">
-              <QRCode value={text} size={150} role="img" aria-label="The code for a camera" className="qr" />
+              <QRCode value={text} size={150} role="img" aria-label="Join code as a QR code" className="qr" />
             </Box>
             <Quiet>
               This code serves any number of machines until {moment(endsAt)}. Each of them will be trusted as yours, so

@@ -3,11 +3,11 @@ import { Text } from '@mantine/core'
 interface Bar {
   readonly name: string
   readonly value: number
-  /** the value in words */
+  /** formatted value */
   readonly text: string
 }
 
-/** Values side by side, such as one for each day. Their list is also there for those who do not see the bars. */
+/** A bar chart, marked up as a list for screen readers. */
 export function Bars({ label, bars }: { label: string; bars: readonly Bar[] }) {
   const most = Math.max(...bars.map(({ value }) => value), Number.MIN_VALUE)
   return (
@@ -27,7 +27,7 @@ export function Bars({ label, bars }: { label: string; bars: readonly Bar[] }) {
   )
 }
 
-/** The last months, this one last. */
+/** Bars for recent months, oldest first. */
 export function lastMonths(
   months: number,
   valueOf: (month: string) => number,
@@ -41,7 +41,7 @@ export function lastMonths(
   })
 }
 
-/** The last days, the newest last, with nothing on those that are not named. */
+/** Bars for recent days, oldest first. */
 export function lastDays(days: number, valueOf: (date: string) => number, textOf: (value: number) => string): Bar[] {
   return Array.from({ length: days }, (_, i) => {
     const at = new Date(Date.now() - (days - 1 - i) * 86_400_000)

@@ -1,11 +1,11 @@
 import { createTar } from 'nanotar'
 import { isHiddenInApp } from '../../model/app-files.ts'
 
-/** Largest folder that is packed in the browser, bytes. Larger ones go with the command. */
+/** Size limit for packing in the browser. Larger directories need the CLI. */
 const MOST = 64 * 1024 * 1024
 
 interface FolderFile {
-  /** below the folder */
+  /** relative to the directory */
   readonly path: string
   readonly file: File
 }
@@ -15,13 +15,13 @@ interface Folder {
   readonly files: readonly FolderFile[]
 }
 
-/** A folder that was chosen with a button. */
+/** A directory chosen in the file picker. */
 export const chosenFolder = (files: FileList): Folder => ({
   name: files[0]?.webkitRelativePath.split('/', 1)[0] ?? '',
   files: [...files].map(file => ({ path: file.webkitRelativePath.replace(/^[^/]+\//, ''), file }))
 })
 
-/** A folder that was dropped. */
+/** A directory from drag and drop. */
 export async function droppedFolder(items: DataTransferItemList): Promise<Folder> {
   const [entry] = [...items].map(item => item.webkitGetAsEntry()).filter(it => it !== null)
   const files = entry?.isDirectory === true ? await filesBelow(entry as FileSystemDirectoryEntry, '') : []
@@ -32,7 +32,7 @@ async function filesBelow(folder: FileSystemDirectoryEntry, path: string): Promi
   const reader = folder.createReader()
   const found: FolderFile[] = []
   for (;;) {
-    // a browser gives at most 100 entries at a time
+    // readEntries returns at most 100 entries per call.
     const entries = await new Promise<FileSystemEntry[]>((resolve, reject) => reader.readEntries(resolve, reject))
     if (entries.length === 0) return found
     for (const entry of entries) {
@@ -49,19 +49,19 @@ const fileOf = async (entry: FileSystemFileEntry): Promise<File> =>
 interface Packed {
   readonly kind: 'apps' | 'engines'
   readonly data: string
-  /** a hidden file that its script may miss */
+  /** an excluded hidden file that the app may need */
   readonly leftOut: string | undefined
 }
 
 /**
- * The folder as the API takes it, and what it is. Hidden files stay here, as machines of others may get the app.
- * Throws a sentence for people when it is no app or engine.
+ * Packs a block directory for the API and detects its kind. Hidden files are excluded, since untrusted workers may
+ * receive the app. Throws a user-facing error if it is not a block.
  */
 export async function packed(all: readonly FolderFile[]): Promise<Packed> {
   const files = all.filter(({ path }) => !isHiddenInApp(path))
   const leftOut = all.find(({ path }) => isHiddenInApp(path) && /^app\/(?!.*\.(DS_Store$|git\/))/.test(path))?.path
   const manifest = files.find(({ path }) => path === 'manifest.json')
-  if (manifest === undefined) throw new Error('This folder has no manifest.json, so it is no app and no engine')
+  if (manifest === undefined) throw new Error('This folder has no manifest.json, so it is not an app or engine')
   if (files.reduce((sum, { file }) => sum + file.size, 0) > MOST)
     throw new Error('This folder is too large for the browser: use "nightshift app push" instead')
   const text = (await manifest.file.text()).toLowerCase()

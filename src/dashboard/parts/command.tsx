@@ -25,7 +25,7 @@ export function Command({ text, label }: { text: string; label?: string }) {
   )
 }
 
-/** What this page shows and does, as commands for a terminal. */
+/** A popover with the current page's CLI equivalents. */
 export function AsCommands({ commands }: { commands: Readonly<Record<string, string>> }) {
   return (
     <Popover position="bottom-end" width="min(430px, calc(100vw - 24px))" shadow="md" trapFocus withinPortal>
@@ -34,7 +34,7 @@ export function AsCommands({ commands }: { commands: Readonly<Record<string, str
           Commands
         </Button>
       </Popover.Target>
-      <Popover.Dropdown aria-label="The same in a terminal">
+      <Popover.Dropdown aria-label="CLI equivalents">
         <Stack gap="sm">
           {Object.entries(commands).map(([label, text]) => (
             <Command key={label} label={label} text={text} />
@@ -46,8 +46,8 @@ export function AsCommands({ commands }: { commands: Readonly<Record<string, str
 }
 
 /**
- * Quotes an argument for a shell where that is needed. A terminal would take control characters for keys, and fish
- * obeys a backslash within quotes.
+ * Shell-quotes an argument if needed. Strips control characters, which a terminal would treat as keystrokes, and
+ * escapes backslashes, which fish interprets inside quotes.
  */
 export const quotedForPasting = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll(/(?![\t\n])\p{Cc}/gu, '').replaceAll(/['\\]/g, "'\\$&'")}'`

@@ -4,11 +4,11 @@ import type { ReactNode } from 'react'
 
 interface DialogButtonProps extends Omit<ButtonProps, 'children'> {
   readonly label: string
-  /** what is in the window; it begins empty each time */
+  /** dialog content, remounted on each open */
   readonly children: (close: () => void) => ReactNode
 }
 
-/** A button with a window behind it. */
+/** A button that opens a modal dialog. */
 export function DialogButton({ label, children, ...button }: DialogButtonProps) {
   const [isOpen, { open, close }] = useDisclosure()
   return (
@@ -24,20 +24,19 @@ export function DialogButton({ label, children, ...button }: DialogButtonProps) 
 }
 
 interface DialogFormProps {
-  /** what its button says */
+  /** submit button label */
   readonly verb: string
   readonly isReady: boolean
   readonly onSend: () => Promise<void>
   readonly children: ReactNode
 }
 
-/** What a window asks for. */
 export function DialogForm({ verb, isReady, onSend, children }: DialogFormProps) {
   return (
     <form
       onSubmit={event => {
         event.preventDefault()
-        // a form around the button is around this one too, as React sees it
+        // React bubbles events through portals, so an enclosing form would submit too.
         event.stopPropagation()
         void onSend()
       }}

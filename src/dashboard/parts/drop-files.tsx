@@ -8,11 +8,11 @@ interface DropAreaProps {
   readonly icon: ReactNode
   readonly label: string
   readonly onDrop: (dropped: DataTransfer) => void
-  /** the field for those who do not drop */
+  /** the file input */
   readonly children: ReactNode
 }
 
-/** Takes what is dropped, and by click or by keyboard what is chosen. */
+/** A drop zone that also opens the file picker by click or keyboard. */
 export function DropArea({ icon, label, onDrop, children }: DropAreaProps) {
   const [isOver, setIsOver] = useState(false)
   return (
@@ -34,7 +34,7 @@ export function DropArea({ icon, label, onDrop, children }: DropAreaProps) {
       <Text fw={550} mt={6}>
         {label}
       </Text>
-      <Quiet>or press to choose</Quiet>
+      <Quiet>or click to browse</Quiet>
       {children}
     </label>
   )
@@ -67,7 +67,7 @@ export function DropFiles({ files, onChange, label }: DropFilesProps) {
           {bytes(files.reduce((sum, { size }) => sum + size, 0))}
         </Text>
       </Text>
-      <CloseButton aria-label="Take the files away" onClick={() => onChange([])} />
+      <CloseButton aria-label="Remove files" onClick={() => onChange([])} />
     </Group>
   )
 }

@@ -8,10 +8,10 @@ import type { Column } from './rows.tsx'
 import { sentence } from './states.tsx'
 import { countOf, since } from '../words.ts'
 
-/** Windows that a house shows at most; a larger machine says the rest as a number. */
+/** Larger machines show their full slot count only as text. */
 const MOST_WINDOWS = 32
 
-/** The machines as houses at night: a lit window is a task that runs. */
+/** Draws each machine as a house, with a lit window per running task. */
 export function Houses({ machines }: { machines: readonly MachineView[] }) {
   return (
     <div className="houses">
@@ -34,7 +34,7 @@ export function Houses({ machines }: { machines: readonly MachineView[] }) {
   )
 }
 
-/** Those that are here first, each by its name. */
+/** Connected machines first, then by name. */
 export const inOrder = (machines: readonly MachineView[]): readonly MachineView[] =>
   [...machines].sort((a, b) => Number(b.connected) - Number(a.connected) || nameOf(a).localeCompare(nameOf(b)))
 
@@ -44,7 +44,6 @@ export function nameOf({ name, peer }: MachineView): string {
   return isSharedName(name) ? `${name} (${shortPeer(peer)})` : name
 }
 
-/** The name of a machine, which leads to its page. */
 export function MachineLink({ peer }: { peer: string }) {
   const machine = useSeen().machines?.get(peer)
   if (machine === undefined) return <UnlistedMachine peer={peer} />
@@ -61,23 +60,22 @@ function UnlistedMachine({ peer }: { peer: string }) {
   return <span>{peer === self ? 'Coordinator' : `Machine ${shortPeer(peer)}`}</span>
 }
 
-/** For tables of what machines did or will do. */
 export const MACHINE_COLUMN: Column<{ readonly worker: string }> = {
   title: 'Machine',
   show: ({ worker }) => <MachineLink peer={worker} />
 }
 
-/** What a machine does, in a few words. */
+/** A short status text. */
 export function conditionOf(machine: MachineView): string {
-  if (machine.banned) return 'Barred for wrong results'
+  if (machine.banned) return 'Banned for wrong results'
   if (machine.dismissed && machine.running === 0) return 'Gets no more work'
-  if (!machine.connected) return `Away${machine.since === undefined ? '' : `, seen ${since(machine.since)}`}`
-  if (machine.refusal !== undefined) return 'Takes no work from here'
+  if (!machine.connected) return `Offline${machine.since === undefined ? '' : `, last seen ${since(machine.since)}`}`
+  if (machine.refusal !== undefined) return 'Declines work from this coordinator'
   if (machine.suspended?.code === 'OWNER_PAUSED') return 'Paused by its owner'
   if (machine.suspended !== undefined) return sentence(machine.suspended.text).slice(0, -1)
   if (machine.running > 0)
     return machine.dismissed
-      ? `Finishes ${countOf(machine.running + machine.queued, 'chunk')}`
-      : `Runs ${machine.running} of ${machine.slots}${machine.queued > 0 ? `, ${machine.queued} queued` : ''}`
+      ? `Finishing ${countOf(machine.running + machine.queued, 'chunk')}`
+      : `Running ${machine.running} of ${machine.slots}${machine.queued > 0 ? `, ${machine.queued} queued` : ''}`
   return machine.slots === 0 ? 'Getting ready' : 'Idle'
 }

@@ -18,7 +18,7 @@ const COLOURS: Readonly<Record<Step, string>> = {
 interface MosaicProps {
   readonly chunks: ChunkSteps
   readonly onOpen: (chunk: number) => void
-  /** tallest it may be, pixels */
+  /** maximum, in pixels */
   readonly height?: number
 }
 
@@ -32,7 +32,7 @@ export function Mosaic({ chunks, onOpen, height = 260 }: MosaicProps) {
   const scheme = useComputedColorScheme()
   useEffect(() => {
     if (canvas.current !== null && grid.columns > 0) draw(canvas.current, steps, grid)
-    // the steps change in place
+    // `steps` is mutated in place, hence `version`.
   }, [version, width, height, scheme, steps.length])
   const chunkAt = (event: React.MouseEvent): number | undefined => {
     const box = event.currentTarget.getBoundingClientRect()
@@ -76,7 +76,7 @@ export function Mosaic({ chunks, onOpen, height = 260 }: MosaicProps) {
 }
 
 interface Grid {
-  /** of a tile with its gap, pixels */
+  /** tile size including the gap, in pixels */
   readonly size: number
   readonly columns: number
   readonly rows: number
@@ -118,7 +118,7 @@ function drawTiles(
   colours: readonly string[]
 ): void {
   const gap = size > 14 ? 3 : size > 6 ? 2 : 1
-  // one path for each colour: a call for each tile would take ten times as long
+  // One path per colour is ten times faster than one call per tile.
   colours.forEach((colour, wanted) => {
     context.beginPath()
     for (let i = 0; i < steps.length; i++) {
@@ -132,7 +132,7 @@ function drawTiles(
   })
 }
 
-/** A picture with a point for each chunk, made larger: so 100,000 of them take a millisecond. */
+/** Draws one pixel per chunk and scales the image up; 100,000 chunks take a millisecond. */
 function drawPoints(
   context: CanvasRenderingContext2D,
   steps: Uint8Array,
@@ -151,7 +151,7 @@ function drawPoints(
   context.drawImage(picture, 0, 0, columns * size, rows * size)
 }
 
-/** `#rrggbb` as a pixel is stored: opacity, blue, green, red. */
+/** Converts `#rrggbb` to a 32-bit ABGR pixel. */
 const pixelOf = (colour: string): number => {
   const [red = 0, green = 0, blue = 0] = (colour.match(/[0-9a-f]{2}/gi) ?? []).map(part => parseInt(part, 16))
   return ((255 << 24) | (blue << 16) | (green << 8) | red) >>> 0

@@ -22,11 +22,11 @@ const KINDS: readonly (readonly [endings: RegExp, kind: Kind, type: string])[] =
   [/\.(txt|json|ndjson|jsonl|log|md|xml|html?|ya?ml|py|srt|vtt)$/i, 'text', 'text/plain']
 ]
 
-/** Largest file that is fetched whole to be shown, and how much of a text is, bytes. */
+/** Preview limits. Media files are fetched whole; text is truncated. */
 const MOST_MEDIA = 100_000_000
 const MOST_TEXT = 200_000
 const MOST_ROWS = 100
-/** A line of commas would stop the page for minutes. */
+/** A line full of commas would otherwise freeze the page for minutes. */
 const MOST_COLUMNS = 200
 
 export function previewKindOf({ name, size }: Result): Kind | undefined {
@@ -35,29 +35,25 @@ export function previewKindOf({ name, size }: Result): Kind | undefined {
 }
 
 /**
- * Shows a result. It comes from strangers, so it is never a document of its own: pictures, sound and video are data of
- * an element that runs no script, and everything else is text.
+ * Previews a result. Results are untrusted, so they are never rendered as documents (XSS): media goes into elements
+ * that run no scripts, and everything else is plain text.
  */
 export function Preview({ result }: { result: Result }) {
   const kind = previewKindOf(result)
   if (kind === 'table' || kind === 'text') return <TextPreview result={result} isTable={kind === 'table'} />
   if (kind !== undefined) return <MediaPreview result={result} kind={kind} />
-  return (
-    <Quiet>
-      {Number(result.size) > MOST_MEDIA ? 'It is too large to be shown here.' : 'Such files cannot be shown here.'}
-    </Quiet>
-  )
+  return <Quiet>{Number(result.size) > MOST_MEDIA ? 'Too large to preview.' : 'No preview for this file type.'}</Quiet>
 }
 
 /**
- * An address that belongs to no site. That of a blob belongs to this page: a picture that is opened there in a tab of
- * its own runs its scripts as the user who is signed in.
+ * A data URL has an opaque origin. A blob URL shares the dashboard's, so an SVG opened in its own tab would run
+ * scripts as the signed-in user.
  */
 async function dataUrlOf(blob: Blob): Promise<string> {
   return await new Promise((resolve, reject) => {
     const reader = new FileReader()
     reader.onload = () => resolve(reader.result as string)
-    reader.onerror = () => reject(new Error('the picture cannot be read'))
+    reader.onerror = () => reject(new Error('the image cannot be read'))
     reader.readAsDataURL(blob)
   })
 }
@@ -99,7 +95,7 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
   )
 }
 
-/** Reads the beginning only: a table may have gigabytes. */
+/** Reads only the start of a file, which may be gigabytes long. */
 async function beginningOf(link: string, signal: AbortSignal): Promise<string> {
   const answer = await fetch(link, { signal })
   const reader = answer.body?.getReader()
@@ -140,10 +136,10 @@ function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) 
 function indented(text: string): string {
   try {
     const wide = JSON.stringify(JSON.parse(text), null, 2)
-    // with many levels it is thousands of times as long
+    // Indenting deeply nested JSON can expand it thousands of times.
     return wide.length > 10 * MOST_TEXT ? text : wide
   } catch {
-    // it is cut off, or no JSON after all
+    // Truncated or invalid JSON.
     return text
   }
 }
@@ -180,7 +176,7 @@ function TablePreview({ text, isTabs }: { text: string; isTabs: boolean }) {
   )
 }
 
-/** The first rows of comma separated values; quoted cells may hold commas, quotes and line ends. */
+/** Parses the first rows of CSV. Quoted cells may contain delimiters, quotes and newlines. */
 export function cells(text: string, comma: string, most: number): readonly (readonly string[])[] {
   const rows: string[][] = []
   const pattern = new RegExp(`(?:"((?:[^"]|"")*)"|([^"${comma}\r\n]*))(${comma}|\r?\n|$)`, 'gy')

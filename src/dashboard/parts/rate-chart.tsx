@@ -6,17 +6,17 @@ import { short } from '../words.ts'
 
 interface RateChartProps {
   readonly label: string
-  /** seconds since the epoch, and the value then */
+  /** times are Unix seconds */
   readonly data: readonly [times: readonly number[], values: readonly number[]]
   readonly height?: number
   /** the top of the scale, unless a value exceeds it */
   readonly max?: number
 }
 
-/** The shortest time that is shown. */
+/** Minimum span of the time axis. */
 const LEAST_SECONDS = 120
 
-/** A line over time. */
+/** A time series chart. */
 export function RateChart({ label, data, height = 130, max }: RateChartProps) {
   const { ref, width } = useElementSize()
   const box = useRef<HTMLDivElement>(null)

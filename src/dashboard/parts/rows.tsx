@@ -6,9 +6,9 @@ import { navigate } from 'wouter/use-browser-location'
 export interface Column<T> {
   readonly title: string
   readonly show: (row: T) => ReactNode
-  /** numbers stand right */
+  /** right-aligned */
   readonly isNumber?: boolean
-  /** left out on a phone */
+  /** hidden on narrow screens */
   readonly isExtra?: boolean
   readonly width?: string | number
   /** makes its header a sort button */
@@ -25,10 +25,10 @@ interface RowsProps<T> {
   readonly rows: readonly T[]
   readonly columns: readonly Column<T>[]
   readonly idOf: (row: T) => string | number
-  /** where a row leads; its first column has the link for the keyboard */
+  /** target of a row click; the first column must have a link for keyboard users */
   readonly href?: (row: T) => string
   readonly onOpen?: (row: T) => void
-  /** scrolls in a box of this height, pixels; long tables always do */
+  /** height of the scroll container in pixels; long tables always scroll */
   readonly height?: number
   /** the caller sorts and pages the rows; a change of either scrolls to the top */
   readonly order?: SortOrder
@@ -36,7 +36,7 @@ interface RowsProps<T> {
   readonly onSort?: (order: SortOrder) => void
 }
 
-/** Rows that are drawn at once; of longer tables only what is in sight is drawn. */
+/** Longer tables are virtualized. */
 const FEW = 200
 const ROW_PX = 45
 
@@ -79,7 +79,7 @@ export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height, orde
             aria-rowindex={first + i + 2}
             data-opens={doesOpen || undefined}
             onClick={event => {
-              // links and buttons in a row do what they say
+              // Controls inside a row handle their own clicks.
               if (doesOpen && !(event.target as Element).closest('a, button, input, label')) open(row)
             }}
           >
@@ -120,7 +120,7 @@ function Header<T>({ column, order, onSort }: HeaderProps<T>) {
   const { title, sortKey: key, isNumber = false, width } = column
   const current = order?.key === key ? order : undefined
   const Icon = current === undefined ? ChevronsUpDown : current.descending ? ArrowDown : ArrowUp
-  // numbers start with the largest
+  // Numeric columns sort descending first.
   const descending = current === undefined ? isNumber : !current.descending
   return (
     <th

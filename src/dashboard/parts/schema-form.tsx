@@ -9,7 +9,7 @@ interface SchemaFormProps {
   readonly schema: JsonSchema | undefined
   readonly values: Values
   readonly onChange: (values: Values) => void
-  /** said when there is nothing to fill in */
+  /** shown if the schema has no fields */
   readonly nothing?: string
 }
 
@@ -93,7 +93,7 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
   )
 }
 
-/** Lists and objects are written as JSON. What is not whole yet stays in the field and is not taken. */
+/** Edits arrays and objects as JSON. Invalid text stays in the field without being applied. */
 function JsonField({ value, onChange, ...common }: Omit<FieldProps, 'name' | 'schema' | 'isRequired'> & object) {
   const [text, setText] = useState(value === undefined ? '' : JSON.stringify(value))
   return (
@@ -102,14 +102,14 @@ function JsonField({ value, onChange, ...common }: Omit<FieldProps, 'name' | 'sc
       autosize
       minRows={1}
       maxRows={8}
-      validationError="This is not whole JSON yet"
+      validationError="Invalid JSON"
       value={text}
       onChange={next => {
         setText(next)
         try {
           onChange(next.trim() === '' ? undefined : JSON.parse(next))
         } catch {
-          // the field says so itself
+          // The field shows its own validation error.
         }
       }}
     />
@@ -118,7 +118,7 @@ function JsonField({ value, onChange, ...common }: Omit<FieldProps, 'name' | 'sc
 
 const shown = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
 
-/** The values of a choice that is written as a list of constants. */
+/** The values of an `anyOf` of constants. */
 function choicesOf({ anyOf }: JsonSchema): readonly unknown[] | undefined {
   const values = anyOf?.map(option => option.const)
   return values === undefined || values.includes(undefined) ? undefined : values

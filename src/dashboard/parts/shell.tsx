@@ -34,7 +34,7 @@ interface ShellProps {
   readonly children: ReactNode
 }
 
-/** What is around every page: where one can go, who one is, and whether the node still talks. */
+/** The layout around every page: navigation, current user and connection status. */
 export function Shell({ menu, who, line, children }: ShellProps) {
   const [isOpen, { toggle, close }] = useDisclosure()
   const [location] = useLocation()
@@ -97,9 +97,9 @@ export function Shell({ menu, who, line, children }: ShellProps) {
       <AppShell.Main id="content">
         <div className="page">
           {line === 'away' && (
-            <Notice tone="waiting" title={`The ${role} does not answer`}>
-              What you see is how it was. The page goes on as soon as there is an answer. After a new start of the node,
-              open it again with <code>nightshift open</code>.
+            <Notice tone="waiting" title={`The ${role} is not responding`}>
+              This data may be stale. The dashboard reconnects automatically. If the node was restarted, open it again
+              with <code>nightshift open</code>.
             </Notice>
           )}
           <Mishaps key={location}>{children}</Mishaps>
@@ -121,7 +121,7 @@ export const Brand = () => (
 function SchemeButton() {
   const { setColorScheme } = useMantineColorScheme()
   const isDark = document.documentElement.dataset['mantineColorScheme'] === 'dark'
-  const label = isDark ? 'Light colours' : 'Dark colours'
+  const label = isDark ? 'Light theme' : 'Dark theme'
   return (
     <Tooltip label={label}>
       <ActionIcon
@@ -136,18 +136,16 @@ function SchemeButton() {
   )
 }
 
-/** Whether what is shown is what is. */
-const LINES = { connecting: 'Connecting …', live: 'Live', away: 'No answer' }
+const LINES = { connecting: 'Connecting …', live: 'Live', away: 'Disconnected' }
 
 interface PageHeadProps {
   readonly title: ReactNode
   readonly about?: ReactNode
-  /** what the page shows and does, for a terminal */
+  /** CLI equivalents, by label */
   readonly commands?: Readonly<Record<string, string>>
   readonly children?: ReactNode
 }
 
-/** The top of a page. */
 export function PageHead({ title, about, commands, children }: PageHeadProps) {
   const text = typeof title === 'string' ? title : undefined
   useEffect(() => {
@@ -173,7 +171,7 @@ export function PageHead({ title, about, commands, children }: PageHeadProps) {
   )
 }
 
-/** For an address that leads to nothing, with a way on. */
+/** A not-found page with a link back. */
 export const NotThere = ({ what, href, place }: { what: string; href: string; place: string }) => (
   <PageHead title={`There is no such ${what}`} about="It may have been removed, or its address is mistyped.">
     <Button component={Link} href={href}>
@@ -208,12 +206,12 @@ export const Section = ({ title, children }: { title: string; children: ReactNod
 
 interface FigureProps {
   readonly name: string
-  /** the whole that it is a part of */
+  /** the total */
   readonly of?: string
   readonly children: ReactNode
 }
 
-/** A figure with its name, as in "Chunks done: 9 of 10". */
+/** A labelled value, such as "Chunks done: 9 of 10". */
 export const Figure = ({ name, of, children }: FigureProps) => (
   <div>
     <Quiet>{name}</Quiet>
@@ -229,7 +227,7 @@ export const Figure = ({ name, of, children }: FigureProps) => (
   </div>
 )
 
-/** What is known of a thing, each with its name. */
+/** A list of key-value pairs. */
 export const Facts = ({ facts }: { facts: Readonly<Record<string, ReactNode>> }) => (
   <dl className="facts numbers">
     {Object.entries(facts).map(([name, value]) => (

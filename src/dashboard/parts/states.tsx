@@ -5,12 +5,11 @@ import type { UseQueryResult } from '@tanstack/react-query'
 import { memory, type Tone } from '../words.ts'
 import { isAway, isForbidden, Refusal } from '../connection.ts'
 
-/** Text that explains. */
 export const Quiet = (props: TextProps & { readonly role?: string; readonly children: ReactNode }) => (
   <Text size="sm" c="dimmed" {...props} />
 )
 
-/** What a page shows when it has nothing: why, and what to do next. */
+/** An empty state, with an explanation and a next step. */
 export function Empty({ icon, title, children }: { icon?: ReactNode; title: string; children?: ReactNode }) {
   return (
     <Stack align="center" gap={6} py={40} ta="center">
@@ -27,7 +26,7 @@ export function Empty({ icon, title, children }: { icon?: ReactNode; title: stri
   )
 }
 
-/** A refusal in words: what happened, what to do, and the code for those who look it up. */
+/** An error with its remedy and code. */
 export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
   const { message, remedy, code } =
     error instanceof Refusal ? error : { message: String(error), remedy: undefined, code: undefined }
@@ -38,7 +37,7 @@ export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: ()
         <Icon size={19} />
       </Text>
       <div>
-        <Text fw={550}>{isForbidden(error) ? 'You have no right to see this' : sentence(message)}</Text>
+        <Text fw={550}>{isForbidden(error) ? 'Access denied' : sentence(message)}</Text>
         <Quiet>
           {isForbidden(error) ? 'Ask an administrator of this coordinator.' : remedy && sentence(remedy)}
           {code !== undefined && ` (${code})`}
@@ -53,7 +52,7 @@ export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: ()
   )
 }
 
-/** Says so when a page cannot be shown, such as one whose files went with an older version of the node. */
+/** Catches render errors, such as a lazy import that fails after the node was upgraded. */
 export class Mishaps extends Component<{ readonly children: ReactNode }> {
   override state: { readonly error?: unknown } = {}
 
@@ -73,9 +72,9 @@ export class Mishaps extends Component<{ readonly children: ReactNode }> {
 }
 
 const remedyOf = (error: string): string =>
-  error.includes('import') ? 'its files did not come: try again in a moment' : error
+  error.includes('import') ? 'its scripts failed to load: try again in a moment' : error
 
-/** Something that a reader must know of what is below. */
+/** A status banner. */
 export function Notice({ tone, title, children }: { tone: Tone; title?: string; children?: ReactNode }) {
   return (
     <div className="notice" data-tone={tone} role="status">
@@ -93,15 +92,15 @@ export function Waiting({ what = 'Loading' }: { what?: string }) {
   )
 }
 
-/** The answer when it is there, and until then why not. */
+/** Renders a query's data, or its loading or error state. */
 export function Answer<T>({ of, children }: { of: UseQueryResult<T>; children: (data: T) => ReactNode }) {
   if (of.data !== undefined) return <>{children(of.data)}</>
   return of.error === null ? <Waiting /> : <FailureNotice error={of.error} onRetry={() => void of.refetch()} />
 }
 
-/** A message of the node begins small and without a full stop, as in a terminal. */
+/** Turns a CLI-style message into a capitalized sentence. */
 export function sentence(text: string): string {
-  // codes and commands within a text are for a terminal; here is a button
+  // Strip codes and CLI hints; the dashboard has buttons instead.
   const plain = text
     .replaceAll(/\b[A-Z]+_[A-Z_]+: /g, '')
     .replace(/, until "nightshift node resume".*$/, '')

@@ -5,25 +5,24 @@ import { closeByReset } from '../../util/http/close-by-reset.ts'
 import { mostOwnFiles } from '../../util/open-files.ts'
 
 /**
- * Connections at a time: more would take the node's file descriptors, and it waits when its database gets none. It may
- * have three servers, and a file open for each connection.
+ * Keeps file descriptors free for the database, which stalls without them. A node may run three servers, and each
+ * connection may hold a file open.
  */
 const MOST = Math.min(LIMITS.apiConnections, Math.floor(mostOwnFiles() / 8))
-/** Most connections of one user who has shown a token. */
 const MOST_OF_ONE = MOST * LIMITS.apiUserShare
-/** Most of all users together. Each connection begins without a token, and needs a place until it has shown one. */
+/** Leaves headroom for new connections, which all start unauthenticated. */
 const MOST_OF_USERS = MOST * LIMITS.apiAuthenticatedShare
 
 type Ends = Pick<Socket, 'remoteAddress' | 'remotePort' | 'localAddress' | 'localPort'>
 
-/** Names a connection by its two ends, which the encrypted connection within it shares. */
+/** Keys a connection by its address 4-tuple, which a TCP socket and its TLS socket share. */
 const nameOf = ({ remoteAddress, remotePort, localAddress, localPort }: Ends): string =>
   [remoteAddress, remotePort, localAddress, localPort].join()
 
 /**
- * Limits the connections of a server. When there are too many, the oldest one closes whose last request has shown no
- * valid token. So a stranger can fill the server, but can keep out other strangers only. One user gets at most half of
- * the connections, and where users have too many together, the one who has most loses one.
+ * Caps a server's connections. At the cap, the oldest unauthenticated connection is closed, so an anonymous flood
+ * cannot lock out users. One user gets at most half of the connections. When users exceed their combined share, the
+ * one with the most loses a connection.
  */
 export class ConnectionLimit {
   readonly #open = new Map<string, Socket>()
@@ -37,8 +36,9 @@ export class ConnectionLimit {
   }
 
   /**
-   * Says who asks on a connection now. A proxy uses one for many, and a stranger would get the places of users.
-   * @param who the id of a user; undefined until the request has shown a valid token
+   * Attributes a connection to the sender of its current request. A proxy reuses connections across clients, so
+   * anonymous requests could otherwise occupy users' slots.
+   * @param who user id; undefined until the request is authenticated
    */
   know(ends: Ends, who: string | undefined): void {
     const socket = this.#open.get(nameOf(ends))
@@ -55,7 +55,7 @@ export class ConnectionLimit {
     for (const evicted of this.#users.evict(maxTotal, 'oldest')) evicted.destroy()
   }
 
-  /** For a server that closes: it would wait for connections that have not begun with TLS, which it does not know. */
+  /** Called at shutdown. The HTTP server does not track sockets before their TLS handshake and would wait for them. */
   endStrangers(): void {
     this.#most = 0
     for (const socket of this.#strangers) socket.destroy()
@@ -65,7 +65,7 @@ export class ConnectionLimit {
     const name = nameOf(socket)
     this.#strangers.add(socket)
     this.#open.set(name, socket)
-    // the last answers of a server that closes are still to arrive
+    // No reset during shutdown, so that the last responses arrive.
     closeByReset(socket, () => this.#most > 0)
     socket.once('close', () => {
       this.#count--
@@ -80,7 +80,7 @@ export class ConnectionLimit {
 function endOldest(sockets: Set<Socket>): void {
   const [oldest] = sockets
   if (oldest === undefined) return
-  // its event comes later, and hundreds of requests can come before it
+  // Hundreds of requests can arrive before its close event.
   sockets.delete(oldest)
   oldest.destroy()
 }

@@ -42,28 +42,27 @@ import { queueRequests } from './user-queues.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
-    /** who asks; not set on public routes */
+    /** the authenticated user; unset on public routes */
     user: User
-    /** fields of the body that this API does not know, in words */
+    /** warning about unknown body fields */
     ignored: string
-    /** the API key of the request, or the one that its token or session was made with */
+    /** the API key behind the request, its token or its session */
     keyId: string | undefined
     tokenId: string | undefined
   }
   interface FastifyContextConfig {
-    /** needs no token; it is protected in another way, or has nothing to protect */
+    /** requires no token: the route is protected otherwise, or exposes nothing sensitive */
     isPublic?: boolean
-    /** only for administrators */
     isForAdmins?: boolean
-    /** its body is read as it comes */
+    /** the body is streamed, not buffered */
     isStream?: boolean
   }
 }
 
-/** What routes are about, and what adds them. */
+/** An OpenAPI tag and the functions that register its routes. */
 type Group = readonly [tag: string, ...((server: Routes, service: Service) => void)[]]
 const COMPUTING: readonly Group[] = [
-  // published clients ask for their balance here too
+  // ByteNite clients also read the balance here.
   ['wallet', (server, service) => balanceRoute(server, service, '/wallet/balance')],
   ['jobs', jobRoutes, jobDetailRoutes],
   ['data', dataRoutes],
@@ -72,7 +71,7 @@ const COMPUTING: readonly Group[] = [
   ['machines', machineRoutes],
   ['jobs', webhookRoutes, liveRoutes, sampleRoutes]
 ]
-/** The published bases. `customer` is the older name of `computing`. */
+/** ByteNite's base paths. `customer` is the former name of `computing`. */
 const ROUTES: Readonly<Record<string, readonly Group[]>> = {
   computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes]],
   customer: COMPUTING,
@@ -81,7 +80,7 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }
 
-/** The HTTP API of a coordinator, for people and programs; it does not listen yet. */
+/** Builds the coordinator's HTTP API, not yet listening. */
 export function createCoordinatorApi(
   service: Service,
   {
@@ -105,7 +104,7 @@ export function createCoordinatorApi(
   const page = pageAccess(service)
   const requireRights = async (request: FastifyRequest): Promise<void> => {
     if (needsNoToken(request)) {
-      // a signed link is as good as a token
+      // A signed URL authenticates like a token.
       if (given === undefined && !asksForSignature(request)) await requireOwnName(request)
       return
     }
@@ -120,9 +119,9 @@ export function createCoordinatorApi(
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
   }
   server.addHook('onRequest', requireRights)
-  // again, as a client can hold a request back for as long as it likes, until its key has ended
+  // Check again: a client can stall its body until after its key is revoked (TOCTOU).
   server.addHook('preHandler', requireRights)
-  // else it would get no answer until the disk has space again
+  // Fail fast; a write would hang until disk space is freed.
   server.addHook('preHandler', async ({ method }) => {
     if (method !== 'GET' && method !== 'HEAD') await service.requireSpace()
   })
@@ -130,7 +129,7 @@ export function createCoordinatorApi(
   endLostRights(server, service, page)
   server.addHook('preValidation', async request => {
     const { body } = request.routeOptions.schema ?? {}
-    // a request without a body is one with an empty body: published clients send either
+    // ByteNite clients treat a missing body and an empty one alike.
     if (body === undefined) return
     request.body = tolerantInput(body as TSchema, request.body ?? {})
     request.ignored = unknownFields(body as TSchema, request.body)
@@ -153,7 +152,7 @@ export function createCoordinatorApi(
   return server
 }
 
-/** Figures for Prometheus, where it looks for them. */
+/** Serves metrics at Prometheus's default path. */
 function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {
   server.get('/metrics', { config: { isForAdmins: true }, schema: { hide: true } }, async (_, reply) => {
     const metrics = coordinatorMetrics(coordinator)
@@ -174,24 +173,24 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
   }
 }
 
-/** Time between two looks at those whose requests go on, milliseconds. */
+/** Interval at which open requests are reauthorized. */
 const LOOK_MS = 2000
 
 /**
- * Ends a request that goes on after its user lost the right to it, also one by a link of theirs. Even one that only
- * waits has a place in their queues: a thief could keep them all, long after the key has ended.
+ * Aborts open requests, including those to signed URLs, once their user loses access. Even an idle request holds a
+ * slot in the user's queues, so a stolen key could block them long after its revocation.
  */
 function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
   const { people } = service
   const links = fileLinks(service)
   const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Asking): void => {
     const { raw } = reply
-    // the reader may have gone before there was an answer
+    // The client may have disconnected already.
     if (raw.destroyed) return
     const session = sessionOf(request, page)
     const looking = setInterval(() => {
       if (people.isStill(user, keyId) && !people.isSignedOut(tokenId) && sessionOf(request, page) === session) return
-      // an upload would go on while its sender does not read the refusal
+      // An upload would continue for as long as its sender ignores the error response.
       if (raw.headersSent || request.routeOptions.config.isStream === true) raw.destroy()
       else void reply.header('connection', 'close').send(rightEnded())
     }, LOOK_MS)
@@ -211,16 +210,16 @@ interface Asking {
   readonly tokenId?: string | undefined
 }
 
-/** A session ends with the key that began it. */
+/** A session is valid only as long as the key that created it. */
 function whoseIs({ userId, keyId }: Session, { people }: Service): Asking {
   const user = keyId === undefined ? people.user(userId) : people.userOfKey({ keyId }).user
   if (user.disabled !== true) return { user, keyId }
-  throw new NightshiftError('NS_E_UNAUTHORIZED', `${user.id} may not sign in any more`, {
+  throw new NightshiftError('NS_E_UNAUTHORIZED', `${user.id} is disabled`, {
     remedy: 'ask an administrator of the coordinator'
   })
 }
 
-/** Keys may come without encryption only from the proxy, which has decrypted them. */
+/** Accepts plaintext requests only from the TLS-terminating proxy. */
 function requireProxy(server: FastifyInstance, proxy: string): void {
   server.addHook('onRequest', async ({ socket }) => {
     if (socket.remoteAddress?.replace(/^::ffff:/, '') !== proxy)

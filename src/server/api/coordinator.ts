@@ -8,11 +8,11 @@ import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningSer
 import { createCoordinatorApi } from './coordinator-api.ts'
 
 export interface ServedCoordinatorOptions extends CoordinatorOptions {
-  /** 0 takes a free port; without it the API has the same port at every start */
+  /** 0 picks a free port; by default the port is stable across restarts */
   readonly apiPort?: number
-  /** where other machines reach the API too; without it only this machine does */
+  /** additional listener for other machines; by default the API is on loopback only */
   readonly remoteApi?: RemoteAccess & { readonly host: string; readonly port: number }
-  /** of the metrics page, for Prometheus; none without it */
+  /** Prometheus listener; off by default */
   readonly metrics?: MetricsAddress
 }
 
@@ -20,23 +20,22 @@ export interface ServedCoordinator {
   readonly peerId: string
   readonly addresses: readonly string[]
   readonly apiUrl: string
-  /** for other machines */
   readonly remoteApiUrl?: string
-  /** the port that the API would have, if another program had not taken it */
+  /** the usual API port, if another program was using it */
   readonly apiPortTaken?: number
-  /** of the connected workers */
+  /** total slots of connected workers */
   readonly slots: () => number
-  /** trusts a worker as one of the owner's, whose work is free; it need not be connected yet */
+  /** registers an own worker (trusted and unpaid); it need not be connected */
   readonly addOwnWorker: (peerId: string) => Promise<void>
-  /** resolves, with the reason, only when the node can no longer work */
+  /** resolves only on a fatal error */
   readonly failed: Promise<Error>
   readonly close: () => Promise<void>
 }
 
 /**
  * Starts a coordinator with its HTTP API.
- * @throws NS_E_DATA_LOCKED when another node uses the data folder
- * @throws NS_E_DATA_CORRUPT when its database or its ledger is damaged, with a remedy
+ * @throws NS_E_DATA_LOCKED if another node uses the data directory
+ * @throws NS_E_DATA_CORRUPT if the database or the ledger is corrupt
  */
 export async function serveCoordinator(options: ServedCoordinatorOptions): Promise<ServedCoordinator> {
   const { apiPort: port, dataDir, log, metrics } = options
@@ -73,14 +72,14 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
   }
 }
 
-/** Serves the API to other machines, with people's keys only. */
+/** Serves the API to other machines, which need an API key. */
 async function listenRemotely(
   service: Service,
   { remoteApi, log }: ServedCoordinatorOptions
 ): Promise<RunningServer | undefined> {
   if (remoteApi === undefined) return undefined
   const { host, port, ...remote } = remoteApi
-  // the local token is for commands on this machine only: this server gets another, which is written nowhere
+  // The local token must not work remotely, so this server gets a throwaway one.
   const api = createCoordinatorApi(service, { log, localToken: newLocalToken(), remote })
   const url = await listenAtHost(api, host, port).catch((error: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `the API cannot be served at ${host}:${port}: ${errorMessage(error)}`, {

@@ -7,17 +7,17 @@ import { type ServedWorkerOptions, serveWorker } from './worker.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
 
-/** Several workers of one process; each has an identity, a database, connections and an API of its own. */
+/** Workers in one process, each with its own identity, database, connections and API. */
 interface Crew {
   readonly workers: readonly { readonly dataDir: string; readonly node: WorkerNode }[]
-  /** resolves with the reason when one of them can no longer serve */
+  /** resolves when any of them has a fatal error */
   readonly failed: Promise<Error>
   readonly close: WorkerNode['close']
 }
 
 /**
- * Starts `count` workers that share the sandboxes of this process, for clusters larger than the machine
- * could hold as processes. As many tasks run at once as there are cores; the others wait in their worker.
+ * Starts `count` workers that share this process's sandboxes, for clusters too large for one process per worker. One
+ * task runs per core; the rest queue in their workers.
  */
 export async function startCrew(count: number, options: ServedWorkerOptions): Promise<Crew> {
   const { log, dataDir } = options

@@ -1,7 +1,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { VERSION } from '../../util/program-files.ts'
 
-/** The version and the description of one base, where clients look for them. */
+/** Serves the version and the OpenAPI document of one base path. */
 export function describeBase(server: FastifyInstance, base: string): void {
   const open = { schema: { hide: true }, config: { isPublic: true } }
   const [major = 0, minor = 0] = VERSION.split('.').map(Number)
@@ -15,7 +15,7 @@ export function describeBase(server: FastifyInstance, base: string): void {
   server.get(`/v1/${base}/docs/`, open, async (_, reply) => await reply.redirect('/docs'))
 }
 
-/** The page that shows the description, and lets people try requests with their own token. */
+/** Swagger UI. */
 const PAGE = `<!doctype html>
 <html lang="en">
   <head>
@@ -31,7 +31,7 @@ const PAGE = `<!doctype html>
     <script src="/docs/page.js"></script>
   </body>
 </html>`
-// it keeps no key in the browser: what listens at the port of a node that has stopped could read it there
+// Credentials are not persisted: a process that takes over a stopped node's port could read browser storage.
 const PAGE_SCRIPT = `SwaggerUIBundle({ url: '/docs/openapi.json', dom_id: '#page' })`
 
 export function describeAll(server: FastifyInstance): void {
@@ -45,7 +45,7 @@ export function describeAll(server: FastifyInstance): void {
   )
 }
 
-/** Answers with what never changes. Strangers may ask for it without end, and each would take time and memory. */
+/** Caches a constant response, since anonymous clients can request it without limit. */
 function madeOnce(make: () => object): (request: FastifyRequest, reply: FastifyReply) => Promise<FastifyReply> {
   let answer: Buffer | undefined
   return async (_, reply) => {
@@ -54,7 +54,7 @@ function madeOnce(make: () => object): (request: FastifyRequest, reply: FastifyR
   }
 }
 
-/** What the description of the API says beside its routes. */
+/** The OpenAPI document, without its paths. */
 export const DOCUMENT = {
   openapi: '3.1.0',
   info: {
@@ -66,11 +66,11 @@ export const DOCUMENT = {
   components: { securitySchemes: { token: { type: 'apiKey', in: 'header', name: 'Authorization' } as const } },
   security: [{ token: [] }],
   tags: [
-    { name: 'jobs', description: 'Make, run, follow and end jobs' },
-    { name: 'data', description: 'Where input comes from and output goes' },
+    { name: 'jobs', description: 'Create, run, watch and stop jobs' },
+    { name: 'data', description: 'Data sources, uploads and results' },
     { name: 'machines', description: 'The coordinator and its workers' },
     { name: 'account', description: 'Users, API keys, access tokens, secrets' },
     { name: 'blocks', description: 'Apps, engines, templates and images' },
-    { name: 'wallet', description: 'What jobs cost and who pays' }
+    { name: 'wallet', description: 'Balances, transactions and coupons' }
   ]
 }

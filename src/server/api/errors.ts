@@ -19,10 +19,10 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   NS_E_DISK: 507
 }
 
-/** Numbers that clients of the published API know, by HTTP status. */
+/** ByteNite's (gRPC) error codes, by HTTP status. */
 const PUBLISHED_CODES: Readonly<Record<number, number>> = { 400: 3, 401: 16, 403: 7, 404: 5, 413: 11, 429: 8, 500: 13 }
 
-/** An error as every route answers it: the published fields, and in `error` our stable code and what to do. */
+/** The body of every error response: ByteNite's fields, plus our stable code and remedy in `error`. */
 export function errorBody(error: NightshiftError, status: number): object {
   return { code: PUBLISHED_CODES[status] ?? 2, message: error.message, details: [], error: errorView(error) }
 }
@@ -32,32 +32,33 @@ export async function sendError(error: NightshiftError, reply: FastifyReply): Pr
   await reply.status(status).send(errorBody(error, status))
 }
 
-/** Errors of the HTTP layer in our own words. */
+/** Converts an HTTP framework error to a NightshiftError. */
 export function fromHttp(error: unknown): NightshiftError {
   const { statusCode, code, message, cause } = error as Partial<Error> & { statusCode?: number; code?: string }
   if (error instanceof NightshiftError) return error
-  // a client that breaks its upload off is no defect of the node
+  // An upload aborted by the client is not an internal error.
   if ((code === 'ABORT_ERR' && cause instanceof NightshiftError) || (code === 'ECONNRESET' && message === 'aborted'))
-    return new NightshiftError('NS_E_ABORTED', 'the request was cut off')
+    return new NightshiftError('NS_E_ABORTED', 'the request was aborted')
   if (code === 'FST_ERR_CTP_BODY_TOO_LARGE')
     return new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large')
-  if (statusCode === 429) return new NightshiftError('NS_E_TOO_OFTEN', 'there were too many requests within a minute')
+  if (statusCode === 429)
+    return new NightshiftError('NS_E_TOO_OFTEN', 'rate limit exceeded: too many requests per minute')
   if (statusCode !== undefined && statusCode < 500)
     return new NightshiftError('NS_E_USAGE', `the request is not valid: ${message ?? ''}`)
   return asNightshiftError(error)
 }
 
 const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: string]>> = {
-  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'it did not come to its end in time'],
+  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'it timed out'],
   HPE_HEADER_OVERFLOW: ['431 Request Header Fields Too Large', 'its headers are too long']
 }
 
-/** Time for a client to read why its request is broken, milliseconds. */
+/** Time for a client to read the error before its socket is destroyed. */
 const LINGER_MS = 2000
 
-/** Bytes that are no HTTP request never reach the framework, so the answer is written by hand. */
+/** Malformed HTTP never reaches Fastify, so the response is written directly to the socket. */
 export function answerBrokenRequest({ code = '' }: Error & { readonly code?: string }, socket: Socket): void {
-  // TLS that has failed, or not begun, carries no answer, and would keep all that still comes in memory
+  // A failed or unstarted TLS session cannot carry a response, and would buffer all further input.
   const isOfHttp = code.startsWith('HPE_') || code in CONNECTION_ERRORS
   if (!isOfHttp || socket.destroyed || !socket.writable) {
     socket.destroy()
@@ -71,9 +72,9 @@ export function answerBrokenRequest({ code = '' }: Error & { readonly code?: str
     `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ` +
       `${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`
   )
-  // the socket is not read any more, so its end would go unseen
+  // The socket is no longer read, so its EOF would go unnoticed.
   const linger = setTimeout(() => socket.destroy(), LINGER_MS)
   socket.once('close', () => clearTimeout(linger))
-  // Node tells only of the first error, and TLS may fail next
+  // Node reports only the first error, and a TLS error may follow.
   socket.once('error', () => socket.destroy())
 }

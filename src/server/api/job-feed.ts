@@ -7,17 +7,17 @@ import { Rounds } from './rounds.ts'
 import { jobNews } from './routes/job-shapes.ts'
 import { UntoldJobs } from './untold-jobs.ts'
 
-/** Messages of tasks that are kept for a slow reader. */
+/** Task messages buffered for a slow reader. */
 const MAX_WAITING = 1000
-/** A reader that leaves more characters for the next round gets no more: jobs can come and go without end. */
+/** A reader with a larger backlog is disconnected, since the number of jobs in it is unbounded. */
 const MAX_WAITING_CHARS = 16 * 1024 * 1024
 /**
- * Tasks of one job that readers are told of in a round; the others come in the next ones, if they still run. A job may
- * have hundreds of tasks a second, more than anybody can follow, and hundreds of readers.
+ * Task updates per job and round. The rest follow in later rounds if still running. A job may have hundreds of tasks
+ * per second and hundreds of readers.
  */
 const TASKS_A_ROUND = 100
 
-/** News of a job or task, as JSON. */
+/** A job or task update, as JSON. */
 interface Message {
   readonly event: 'job' | 'task'
   readonly text: string
@@ -25,10 +25,10 @@ interface Message {
 
 type Messages = readonly (readonly [key: string, message: Message])[]
 
-/** Text that is encoded for one reader at a time, characters. */
+/** Characters encoded at a time for one reader. */
 const PIECE_CHARS = 64 * 1024
 
-/** The messages of a round, by the job or task that they are about. A short round is encoded once for all readers. */
+/** One round's messages, keyed by job or task. A small round is encoded once for all readers. */
 class Round {
   readonly messages: ReadonlyMap<string, Message>
   readonly isShort: boolean
@@ -49,8 +49,8 @@ class Round {
 }
 
 /**
- * What a reader was not sent yet: the newest message of each job, and of the tasks that changed last. Readers share the
- * messages in memory, and only a piece at a time is encoded for each of them.
+ * A reader's unsent messages: the latest for each job and for the most recently changed tasks. Messages are shared
+ * between readers and encoded incrementally.
  */
 class Backlog {
   readonly #jobs = new Map<string, Message>()
@@ -107,20 +107,19 @@ function encode(messages: readonly Message[], format: FeedFormat): Buffer {
   return Buffer.from(texts.join(''))
 }
 
-/** One who reads the jobs that change. */
 interface JobReader {
   readonly user: User
-  /** the last round, if the reader was sent everything before it */
+  /** the latest round, if the reader is otherwise caught up */
   next: Round | undefined
   readonly backlog: Backlog
   readonly take: () => Buffer | undefined
 }
 
-/** Tells readers of the jobs that they may see, after every change, and of the tasks in them. */
+/** Streams job and task updates to the readers that may see them. */
 export class JobFeed {
   readonly #service: Service
   readonly #rounds: Rounds<JobReader>
-  /** by job: the tasks that readers were told of, as they were then */
+  /** last reported task states, by job */
   readonly #tasks = new Map<string, Map<string, RunningTask>>()
   readonly #untold: UntoldJobs
 
@@ -130,7 +129,7 @@ export class JobFeed {
     this.#rounds = new Rounds(service.coordinator.jobs, (changed, readers) => this.#tell(changed, readers))
   }
 
-  /** What happens, until the signal aborts. */
+  /** Yields updates until the signal aborts. */
   read(user: User, format: FeedFormat, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const reader: JobReader = {
       user,
@@ -170,7 +169,7 @@ export class JobFeed {
     }
   }
 
-  /** The job as it is, and what happened to its tasks since the last time; nothing where it was removed. */
+  /** The job's current state and its task changes since the last round; empty if it was removed. */
   #messagesOf(id: string, readers: readonly JobReader[]): Messages {
     const { jobList } = this.#service
     if (!jobList.hasStarted(id)) this.#tasks.delete(id)

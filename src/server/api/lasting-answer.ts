@@ -1,17 +1,17 @@
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 
-/** A lasting answer is never silent for longer than this, milliseconds. */
+/** Maximum silence on a streaming response. */
 export const BEAT_MS = 15_000
 
-/** Server-sent events, or lines of JSON. `beat` means "still here", and readers skip it. */
+/** Server-sent events or NDJSON. `beat` is a heartbeat that readers ignore. */
 const FORMATS = {
   events: { type: 'text/event-stream', beat: ': still here\n\n' },
   lines: { type: 'application/x-ndjson', beat: '\n' }
 } as const
 export type FeedFormat = keyof typeof FORMATS
 
-/** Sends each item as soon as it comes. */
+/** Streams items to the client as they arrive. */
 export async function sendLasting<T>(
   reply: FastifyReply,
   format: FeedFormat,
@@ -19,13 +19,13 @@ export async function sendLasting<T>(
   text: (item: T) => string | Uint8Array = item => `${JSON.stringify(item)}\n`
 ): Promise<FastifyReply> {
   const { type, beat } = FORMATS[format]
-  // nginx would hold all back until its buffer is full
+  // Disable nginx's response buffering.
   return await reply.headers({ 'content-type': type, 'x-accel-buffering': 'no' }).send(lastingAnswer(items, text, beat))
 }
 
 /**
- * Sends each item as soon as it comes. At the beginning, and when no item came for a while, it sends `beat`: so the
- * other side can tell a quiet connection from a dead one, and no proxy between them closes it.
+ * Streams items, with a heartbeat at the start and whenever idle. That lets the client detect a dead connection and
+ * stops proxies from timing out.
  */
 export function lastingAnswer<T>(
   items: AsyncIterable<T>,
@@ -42,7 +42,7 @@ async function* withBeats<T>(
 ): AsyncGenerator<string | Uint8Array> {
   const iterator: AsyncIterator<T, unknown> = items[Symbol.asyncIterator]()
   try {
-    // headers leave with the first bytes
+    // Flushes the headers.
     yield beat
     for (;;) {
       const next = iterator.next()
@@ -56,7 +56,7 @@ async function* withBeats<T>(
   }
 }
 
-/** False when the promise takes longer than a beat. */
+/** Whether the promise settles within one heartbeat interval. */
 async function settlesSoon(promise: Promise<unknown>): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined
   const beat = new Promise<false>(resolve => {

@@ -1,10 +1,10 @@
-/** Text that is made at a time, characters. */
+/** Characters serialized at a time. */
 const PIECE_CHARS = 64 * 1024
 
 /**
- * Writes a JSON object that ends with a list, piece by piece: as one text it could be too long, and it would be in
- * memory for each of its readers.
- * @param before its other fields, at least one
+ * Incrementally serializes a JSON object whose last field is an array. A single string could exceed the length limit,
+ * and would be held in memory per reader.
+ * @param before the other fields, at least one
  */
 export function* listText<T>(
   before: object,

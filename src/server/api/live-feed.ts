@@ -6,42 +6,42 @@ import { jobNews } from './routes/job-shapes.ts'
 import { Rounds } from './rounds.ts'
 import { UntoldJobs } from './untold-jobs.ts'
 
-/** Rounds that are kept for a slow reader. The connection of a slower one ends, and its page connects again. */
+/** Rounds buffered for a slow reader. Beyond that it is disconnected, and the dashboard reconnects. */
 const MAX_WAITING = 20
 
-/** An event with jobs ends after so many characters: a reader that stops in the middle of one has it in memory. */
+/** Job events are split at this size, since a stalled reader holds a whole event in memory. */
 const EVENT_CHARS = 64 * 1024
 
-/** An open page. */
+/** A connected dashboard. */
 interface Page {
   readonly user: User
-  /** whose chunks it shows */
+  /** the job whose chunks it shows */
   readonly job: string | undefined
-  /** it has heard nothing yet */
+  /** has not received its initial snapshot */
   isNew: boolean
-  /** events that it has not taken. Other pages have the same ones, so that many slow readers cost no more than one. */
+  /** unsent events; the buffers are shared, so many slow readers cost no more than one */
   readonly waiting: Buffer[]
-  /** rounds since it last had taken all */
+  /** rounds since it was last caught up */
   behind: number
-  /** why there is no more news for it */
+  /** why its stream ended */
   error?: unknown
   readonly take: () => Buffer | undefined
 }
 
-/** What a round says of something: the changes for pages that know what was before, and all of it for new pages. */
+/** A delta for existing subscribers, and a snapshot for new ones. */
 interface News {
   readonly changes: string
   readonly all: () => string
 }
 
 /**
- * Tells open pages of jobs, machines and chunks, a few times a second. Everything is looked at and encoded once,
- * however many pages there are.
+ * Streams job, machine and chunk updates to dashboards a few times per second. Each update is computed and encoded
+ * once, however many are connected.
  */
 export class LiveFeed {
   readonly #service: Service
   readonly #rounds: Rounds<Page>
-  /** each machine as JSON text, as it was told last */
+  /** last published JSON of each machine */
   #machines: ReadonlyMap<string, string> = new Map()
   readonly #chunks = new Map<string, ChunkWatch>()
   readonly #untold: UntoldJobs
@@ -77,10 +77,10 @@ export class LiveFeed {
     for (const page of pages) {
       const { user, job = '', isNew } = page
       const textOf = (news: News | undefined): string => (isNew ? news?.all() : news?.changes) ?? ''
-      // users choose ids: that of a deleted draft can be another user's by now
+      // Clients choose job ids, so a deleted draft's id may now belong to another user.
       const maySeeChunks = chunks.has(job) && this.#service.jobList.isVisible(user, job)
       tellPage(page, [
-        // not which: a removed job may have been another user's
+        // Carries no id: the removed job may have been another user's.
         ...once(['lists'], () => [eventText('lists', isListNew ? 'true' : '')]),
         ...once(['jobs', user.id], () => jobs(user)),
         ...(isNew ? once(['opened', user.id, job], () => jobs(user, [job])) : []),
@@ -90,7 +90,7 @@ export class LiveFeed {
     }
   }
 
-  /** Events with those of some jobs that somebody may see: the changed ones, or one that they have just opened. */
+  /** Returns a builder of events for the jobs visible to a user: the changed ones, or those in `ids`. */
   #lookAtJobs(
     changed: readonly string[],
     pages: readonly Page[]
@@ -120,7 +120,7 @@ export class LiveFeed {
     }
   }
 
-  /** The news of the changed jobs that have room in this round, by id. */
+  /** Updates of the changed jobs that fit into this round, by id. */
   #dueJobs(changed: readonly string[], pages: readonly Page[]): Map<string, string> {
     const { jobList } = this.#service
     const due = new Map<string, string>()
@@ -147,7 +147,7 @@ export class LiveFeed {
     }
   }
 
-  /** The chunks of each job that somebody has open. */
+  /** Chunk updates for every job that is open in a dashboard. */
   async #lookAtChunks(changed: ReadonlySet<string>, pages: readonly Page[]): Promise<ReadonlyMap<string, News>> {
     const { jobs } = this.#service.coordinator
     const opened = new Set(pages.flatMap(({ job }) => (job !== undefined && jobs.has(job) ? job : [])))
@@ -163,7 +163,7 @@ export class LiveFeed {
         const some = changes?.length === 0 ? '' : JSON.stringify({ job, changes })
         news.set(job, { all, changes: changes === undefined ? all() : some })
       } catch (error) {
-        // the job may have been removed meanwhile; pages that show another one go on
+        // The job may have been removed. Fail only its subscribers.
         this.#chunks.delete(job)
         for (const page of pages) if (page.job === job) page.error = error
       }

@@ -7,7 +7,7 @@ import { createServer, listenAtHost, requireOwnName } from './server.ts'
 
 let ofProcess: Registry | undefined
 
-/** Figures of this process. Their collection cannot be stopped, so it starts once for all nodes in the process. */
+/** Process metrics. Collection cannot be stopped, so all nodes in the process share one registry. */
 export function processMetrics(): Registry {
   if (ofProcess === undefined) collectDefaultMetrics({ register: (ofProcess = new Registry()), prefix: 'nightshift_' })
   return ofProcess
@@ -19,7 +19,7 @@ type AddFigure = (name: string, help: string, read: () => Figure, label?: string
 
 const registries = new WeakMap<object, Registry>()
 
-/** A node's figures as Prometheus reads them, beside those of its process. They are taken when they are asked for. */
+/** A node's Prometheus registry, including process metrics. Values are read at scrape time. */
 function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: AddFigure) => void): Registry {
   const known = registries.get(node)
   if (known !== undefined) return known
@@ -52,10 +52,10 @@ export function coordinatorMetrics(coordinator: CoordinatorAccess): Registry {
       add(name, help, () => [...figures().users].map(([user, of]) => [user, of[field]] as const), 'user')
     add('workers_connected', 'workers that are connected', () => figures().workers.connected)
     add('workers_away', 'workers of the last week that are not connected', () => figures().workers.away)
-    add('slots', 'tasks at a time that connected workers run', () => figures().workers.slots)
+    add('slots', 'task slots of connected workers', () => figures().workers.slots)
     add('jobs', 'jobs by state', () => figures().jobs, 'state')
-    add('jobs_stalled', 'jobs that wait, by the code of the reason', () => figures().stalled, 'reason')
-    byUser('chunks_running', 'chunks that workers have, by user', 'running')
+    add('jobs_stalled', 'stalled jobs, by reason code', () => figures().stalled, 'reason')
+    byUser('chunks_running', 'leased chunks, by user', 'running')
     byUser('chunks_queued', 'chunks that wait for a worker, by user', 'queued')
     byUser('spent_byc', 'ByteChips that the jobs known here have cost, by user', 'spent')
     byUser('available_byc', 'ByteChips that a user can spend', 'available')
@@ -77,29 +77,29 @@ export function workerMetrics(node: WorkerNode): Registry {
     add('pending_byc', 'ByteChips of finished work that is not paid yet', () => Number(status().pending))
     add('cores_lent', 'cores that may be used at the moment', () => status().allowance.cores)
     add('memory_lent_bytes', 'memory that may be used at the moment', () => status().allowance.memoryMiB * MIB)
-    add('disk_free_bytes', 'free on the disk of the data folder', () => status().machine.hardware.diskFreeMiB * MIB)
+    add('disk_free_bytes', 'free disk space for the data directory', () => status().machine.hardware.diskFreeMiB * MIB)
     const bandwidth = 'measured over the last transfers of content; 0: not known'
     add('bandwidth_bytes_per_second', bandwidth, () => status().machine.bandwidth)
     const speed = 'benchmark of one core, 1000 for the reference machine; 0: not known'
     add('speed', speed, () => status().machine.speed)
-    add('other_load_percent', 'processor time that other programs take', () => status().seen.otherLoad)
+    add('other_load_percent', 'CPU use of other programs', () => status().seen.otherLoad)
     add('control_frames', 'control frames in and out since it was started', () => node.frames())
     add('traffic_bytes', 'bytes in and out within the days of the quota', () => status().seen.trafficBytes)
     const suspended = (): Figure => {
       const { reason, state } = status()
       return reason !== undefined && state !== 'reduced' ? [[reason.code, 1]] : []
     }
-    add('suspended', "1 while the owner's rules let nothing begin, by reason", suspended, 'reason')
+    add('suspended', "1 while the owner's rules block new tasks, by reason", suspended, 'reason')
   })
 }
 
-/** Where a node shows its figures to Prometheus, which has no token for the API. */
+/** Address of the unauthenticated Prometheus listener. */
 export interface MetricsAddress {
   readonly host: string
   readonly port: number
 }
 
-/** Returns what ends it. */
+/** Returns a function that stops the server. */
 export async function serveMetrics(
   { host, port }: MetricsAddress,
   registry: Registry,

@@ -7,18 +7,18 @@ import type { Service } from '../service/service.ts'
 import { fileLinks, type Signed } from './routes/links.ts'
 import { credentialOf, isOpenFile, isSameToken } from './server.ts'
 
-/** Requests a minute of one user, and at one address without a token. The machine's own commands have no limit. */
+/** Per user. Requests with the local token are exempt. */
 const REQUESTS_A_MINUTE = LIMITS.requestsPerMinute
-/** A proxy may pass on any text as an address. */
+/** A proxy may forward arbitrary text as the client address. */
 const ADDRESS_CHARS = 64
 
 /**
- * How often each may ask. Many have one address: all users and web pages of a machine, or all behind a proxy. So what
- * has a valid key or link counts apart from the rest, which would use up its requests.
+ * Rate limit options. Many clients can share an address (one machine, or one proxy), so requests with a valid key or
+ * signed URL get their own bucket, which anonymous traffic cannot exhaust.
  */
 export function rateLimits(service: Service, localToken: string): RateLimitPluginOptions {
   const links = fileLinks(service)
-  /** For a route that needs no token. The request was not checked yet. */
+  /** Identifies the user of a public route. The request has not been validated yet. */
   const whoseIs = (request: FastifyRequest): string => {
     const { link, apiKey } = (request.body ?? {}) as { readonly link?: unknown; readonly apiKey?: unknown }
     try {
@@ -29,7 +29,7 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
       links.check(request, signed)
       return signed.by
     } catch {
-      // its route says why it is refused
+      // The route reports the error.
       return ''
     }
   }
@@ -38,14 +38,14 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
     hook: 'preValidation',
     max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : REQUESTS_A_MINUTE),
     timeWindow: '1 minute',
-    // No id has a blank. A copy, as what was cut out of a header keeps all of it in memory.
+    // User ids contain no spaces, so keys cannot collide. Cloned, as a sliced string retains the whole header.
     keyGenerator: request => userOf(request)?.id ?? structuredClone(`${whoseIs(request)} at ${addressOf(request)}`),
     allowList: request => isOpenFile(request.url) || isSameToken(credentialOf(request), localToken)
   }
 }
 
 const userOf = ({ user }: Partial<FastifyRequest>): User | undefined => user
-/** There is none where the connection has closed. */
+/** `ip` is undefined once the connection has closed. */
 const addressOf = ({ ip = '' }: Partial<FastifyRequest>): string => ip.slice(0, ADDRESS_CHARS)
 
 export const asksForSignature = ({ routeOptions: { schema } }: FastifyRequest): boolean =>

@@ -2,18 +2,18 @@ import type { Server, Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { Server as TlsServer, type TLSSocket } from 'node:tls'
 
-/** All other work gets its turn when reading has taken so long, milliseconds. */
+/** Time budget for socket reads per event loop turn. */
 const TURN_MS = 10
 
-/** Says whether there is room for more. */
+/** Returns false to signal backpressure. */
 type HandOn = () => boolean
 
 class Turns {
   readonly #line: HandOn[] = []
-  /** in this turn; undefined before its first piece */
+  /** time used in this turn; undefined before its first read */
   #spentMs: number | undefined
 
-  /** Hands a piece on, now or in a later turn. */
+  /** Delivers data now, or in a later turn if the budget is spent. */
   take(handOn: HandOn): boolean {
     if (this.#hasTime()) return this.#spend(handOn)
     this.#line.push(handOn)
@@ -46,32 +46,32 @@ const turns = new Turns()
 const inTurns = new WeakSet<Socket>()
 
 /**
- * Has a connection read in turns from now on. Node would read two megabytes of each before anything else runs. As
- * chunks of one byte, or as new keys for TLS, those take half a second: a stranger could stop the node for minutes.
- * Without TLS it is not for all connections, as it adds to the work for their content.
+ * Time-slices reads from this socket. Node reads up to 2 MB per socket without yielding. As one-byte HTTP chunks or
+ * TLS key updates that takes half a second, so an attacker could block the event loop for minutes. Plaintext
+ * connections are sliced only when needed, because it adds overhead.
  */
 export function readInTurns(socket: Socket): void {
   if (inTurns.has(socket) || socket.destroyed) return
   inTurns.add(socket)
   const push = socket.push.bind(socket)
-  /** After "false" no more is read, but TLS still gives the rest of what it has. */
+  /** Returning false stops reads, but TLS still delivers what it has buffered. */
   const waiting: (Buffer | null)[] = []
   const handOn = (): boolean => {
     let hasRoom = false
-    // the parser of a connection that has closed meanwhile may be another's by now
+    // A closed socket's parser may already have been reused for another.
     for (const piece of waiting.splice(0)) hasRoom = !socket.destroyed && push(piece)
     return hasRoom
   }
   socket.push = (piece: Buffer | null) => waiting.push(piece) === 1 && turns.take(handOn)
-  // without a listener, the parser would take the bytes past the stream
+  // Without a data listener, the HTTP parser bypasses the stream.
   socket.on('data', () => undefined)
-  // the parser may have stopped it, which the stream does not know
+  // The parser may have paused the socket without the stream knowing.
   socket._read(0)
 }
 
 /**
- * Has TLS read in turns, on all connections: it cannot be changed for one that has begun, and a stranger may have the
- * address of a user. TLS takes the bytes of a socket past all JavaScript, but not those of any other stream.
+ * Time-slices reads on all TLS connections: it cannot be enabled mid-connection, and an attacker may share a user's
+ * address. TLS reads a socket natively, bypassing JavaScript, so the socket is wrapped in a plain stream.
  */
 export function encryptInTurns(server: Server): void {
   if (!(server instanceof TlsServer)) return
@@ -79,7 +79,7 @@ export function encryptInTurns(server: Server): void {
   server.off('connection', encrypt)
   server.on('connection', (tcp: Socket) => encrypt.call(server, new TcpStream(tcp)))
   server.prependListener('secureConnection', (socket: TLSSocket) => {
-    // only here Node says which stream it encrypts
+    // Node exposes the underlying stream only through this internal.
     const tcp = (socket as unknown as Encrypting)._handle._parentWrap.stream?.tcp
     if (tcp !== undefined) for (const name of ENDS) Object.defineProperty(socket, name, { value: tcp[name] })
   })
@@ -95,7 +95,7 @@ class TcpStream extends Duplex {
   readonly tcp: Socket
 
   constructor(tcp: Socket) {
-    // a piece that waited in it would be worked on outside of its turn
+    // Buffered data would be processed outside its time slice.
     super({ allowHalfOpen: false, readableHighWaterMark: 0 })
     this.tcp = tcp
     tcp.allowHalfOpen = true

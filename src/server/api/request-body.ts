@@ -7,12 +7,12 @@ import { decodeText } from '../../util/decode-text.ts'
 import { MOST_LEVELS, MOST_NAME_LENGTH } from '../../util/json-memory.ts'
 import { readInTurns } from './read-turns.ts'
 
-/** Shorter pieces of a body are joined while they wait to be read, up to this size. */
+/** Small buffered body fragments are coalesced up to this size. */
 const JOINED_BYTES = 4096
 
 /**
- * A request as the server keeps it until somebody reads its body. A client can send single bytes, and each piece that
- * waits takes 300 bytes more.
+ * A request that coalesces its unread body. A client can send single bytes, and each buffered fragment has 300 bytes
+ * of overhead.
  */
 export class JoiningRequest extends IncomingMessage {
   #joined = Buffer.alloc(0)
@@ -41,14 +41,13 @@ export class JoiningRequest extends IncomingMessage {
   }
 }
 
-/** Most values in a JSON body. */
 const BODY_VALUES = 500_000
-/** Most names in one object of it. Objects are copied many times, and one of 500,000 would take seconds. */
+/** Objects are copied many times; one with 500,000 keys would take seconds. */
 const OBJECT_NAMES = 20_000
 
 /**
- * Reads bodies in place of the framework, which would keep single bytes as they come, and would parse lists and objects
- * without end: those take 40 times their size.
+ * Replaces Fastify's body parsers, which buffer one-byte fragments individually and do not limit the number of arrays
+ * and objects. Parsed, those take 40 times their size.
  */
 export function readBodies(server: FastifyInstance): void {
   const parse = server.getDefaultJsonParser('error', 'error')
@@ -60,14 +59,12 @@ export function readBodies(server: FastifyInstance): void {
       void parse(request, text, (error, parsed) => (error === null ? resolve(parsed) : reject(error)))
     })
     if (namesIn(body) === names) return body
-    // V8 makes room for each time that a name is written, and `memoryOf` sees it once: megabytes would count as nothing
-    throw new NightshiftError('NS_E_USAGE', 'the request body has a name twice in one object', {
-      remedy: 'send each field once'
-    })
+    // V8 allocates for every occurrence of a key but `memoryOf` counts one, so megabytes would escape the quota.
+    throw new NightshiftError('NS_E_USAGE', 'the request body has a duplicate key', { remedy: 'send each field once' })
   })
 }
 
-/** Of all objects in parsed JSON. */
+/** Counts object keys recursively. */
 function namesIn(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0
   const parts = Object.values(value)
@@ -82,14 +79,14 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
       body.append(piece)
       if (body.length > most) refuse()
     }
-    // the client is still told why: the rest of what it sends is dropped
+    // Discard the rest of the body, so that the client still receives the error.
     const refuse = (): void => {
       payload.off('data', take).resume()
       if (payload.socket instanceof Socket) readInTurns(payload.socket)
       reject(new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large'))
     }
     payload.once('end', resolve)
-    payload.once('error', () => reject(new NightshiftError('NS_E_ABORTED', 'the request was cut off')))
+    payload.once('error', () => reject(new NightshiftError('NS_E_ABORTED', 'the request was aborted')))
     if (Number(headers['content-length'] ?? 0) > most) refuse()
     else payload.on('data', take)
   })
@@ -97,22 +94,22 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
 }
 
 const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x5c, 0x7b, 0x7d]
-/** Brackets of lists are those of objects without this bit. */
+/** The bit that distinguishes `{}` from `[]` in ASCII. */
 const OF_OBJECTS = 0x20
 
 /**
- * Refuses JSON with more in it than can be read and checked in a moment.
- * @returns how many names are written in it
+ * Rejects JSON that is too complex to parse and validate quickly.
+ * @returns the number of keys in the text, including duplicates
  */
 function requireFewValues(json: string): number {
   let [values, levels, textLength, allNames] = [1, 0, 0, 0]
-  /** of the open object on each level */
+  /** key count of the open object at each depth */
   const names: number[] = []
   for (let at = 0; at < json.length; at++) {
     const char = json.charCodeAt(at)
     if (char === COLON && textLength > MOST_NAME_LENGTH)
-      throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has a name that is too long', {
-        remedy: `send names of at most ${MOST_NAME_LENGTH} characters`
+      throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has a key that is too long', {
+        remedy: `use keys of at most ${MOST_NAME_LENGTH} characters`
       })
     if (char === QUOTE) {
       textLength = endOfText(json, at) - at - 1
@@ -120,7 +117,7 @@ function requireFewValues(json: string): number {
     } else if (char === COLON) {
       allNames++
       if ((names[levels] = (names[levels] ?? 0) + 1) > OBJECT_NAMES)
-        throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many names', {
+        throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many keys', {
           remedy: `send at most ${OBJECT_NAMES} in one object, and long tables as a file`
         })
     } else if (char === COMMA) values++
@@ -129,7 +126,7 @@ function requireFewValues(json: string): number {
       values++
       names[++levels] = 0
     }
-    // what goes on after the end is no JSON, and the parser stops there
+    // Invalid JSON; the parser stops here too.
     if (levels < 0) break
     if (values <= BODY_VALUES && levels <= MOST_LEVELS) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
@@ -139,7 +136,7 @@ function requireFewValues(json: string): number {
   return allNames
 }
 
-/** Where the text ends that begins with the quote at `start`. */
+/** Index of the quote that closes the string opened at `start`. */
 function endOfText(json: string, start: number): number {
   for (let end = json.indexOf('"', start + 1); end !== -1; end = json.indexOf('"', end + 1)) {
     let before = end

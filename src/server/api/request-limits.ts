@@ -7,15 +7,15 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { readInTurns } from './read-turns.ts'
 
-/** Longest silence in the middle of a request's body, milliseconds. An answer may take as long as it takes. */
+/** Idle timeout while receiving a body. Responses have none. */
 const BODY_SILENCE_MS = 60_000
 
-/** Connections on which a request waits for the answer to the one before it. */
+/** Connections with a queued pipelined request. */
 const waiting = new WeakSet<Socket>()
 
 /**
- * Begins a request when the one before it on the same connection is answered. Node would begin all at once, and would
- * not say to those that wait when their connection closes: what answers them would stay open.
+ * Serializes pipelined requests. Node would start them all at once and not notify the queued ones when the connection
+ * closes, which leaks their handlers.
  */
 export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }: FastifyReply): Promise<void> {
   if (!(socket instanceof Socket) || (raw.socket !== null && !socket.destroyed)) return
@@ -28,7 +28,7 @@ export async function answerInOrder({ raw: { socket } }: FastifyRequest, { raw }
   waiting.delete(socket)
 }
 
-/** Node shows only the first thousand, but obeys all: the limits for long bodies would not see a length behind them. */
+/** Node exposes only the first 1,000 headers but honours all, so a later Content-Length would evade body limits. */
 export async function requireFewHeaders({ raw: { rawHeaders } }: FastifyRequest): Promise<void> {
   if (rawHeaders.length > 2 * LIMITS.requestHeaders)
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request has too many headers', {
@@ -36,7 +36,7 @@ export async function requireFewHeaders({ raw: { rawHeaders } }: FastifyRequest)
     })
 }
 
-/** HTTP/1.0 knows no such header, and health checks of proxies still speak it. */
+/** HTTP/1.0 is exempt: it has no Host header, and proxy health checks still use it. */
 export async function requireHost({ raw: { httpVersion, headers } }: FastifyRequest): Promise<void> {
   if (httpVersion === '1.1' && headers.host === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the request is not valid HTTP: it names no host', {
@@ -44,18 +44,18 @@ export async function requireHost({ raw: { httpVersion, headers } }: FastifyRequ
     })
 }
 
-/** Answers that one connection may have open. Two are allowed, and the end of others may not have been told yet. */
+/** Per connection. Two are allowed; the rest is slack for finish events that have not fired yet. */
 const MOST_OPEN = 8
 const openAnswers = new WeakMap<Socket, { count: number }>()
 
-/** What Node reads the requests of a connection with. An answer of -1 makes it stop. */
+/** Node's internal HTTP parser. It stops when `onIncoming` returns -1. */
 interface Parsed {
   readonly parser?: { onIncoming: () => number } | null
 }
 
 /**
- * An answer that ends its connection when too many are open there. Node refuses some requests before any hook sees
- * them, and would keep the thousands that fit into one read, with megabytes of memory, for a client that takes nothing.
+ * A response that closes its connection if too many are pending there. Node rejects some requests before any hook
+ * runs, and would buffer thousands of responses (megabytes) for a client that never reads.
  */
 export class CountedAnswer<Request extends IncomingMessage = IncomingMessage> extends ServerResponse<Request> {
   constructor(...made: [Request]) {
@@ -65,42 +65,42 @@ export class CountedAnswer<Request extends IncomingMessage = IncomingMessage> ex
     openAnswers.set(socket, open)
     this.once('finish', () => {
       open.count--
-      // Node calls this next, where the answer is the last of its connection
+      // Node calls this next if the response is the connection's last.
       socket.destroySoon = this.req.complete ? () => endGently(socket) : Socket.prototype.destroySoon.bind(socket)
-      // the rest of its body is dropped as fast as it comes
+      // The rest of the body is discarded without backpressure.
       if (!this.req.complete && socket instanceof Socket) readInTurns(socket)
     })
     if (++open.count <= MOST_OPEN && !socket.writableEnded) return
-    // it would go on to the end of what was read, on hundreds of connections before the first is closed
+    // Otherwise the parser finishes its buffer, on hundreds of connections before the first one closes.
     if (socket.parser) socket.parser.onIncoming = () => -1
     socket.destroy()
   }
 }
 
-/** Time for a client to fetch what the system still has for it, after the end of its connection, milliseconds. */
+/** Time for a client to drain the kernel's send buffer after a half-close. */
 const REST_MS = 600_000
 
-/** Leaves it to the client to close: a socket that is destroyed is reset, and the rest of a long answer is lost. */
+/** Half-closes the socket. Destroying it would send a reset and truncate a long response. */
 function endGently(socket: Socket): void {
   socket.end().setTimeout(REST_MS)
 }
 
-/** For a connection whose time for silence is over. */
+/** Handles a socket's idle timeout. */
 export function endSilent(socket: Socket): void {
   if (openAnswers.get(socket)?.count === 0 && !socket.writableEnded) endGently(socket)
   else socket.destroy()
 }
 
-/** Ends the stream behind the answer to a HEAD request, which has no content. The framework would read all of it. */
+/** Destroys the payload stream of a HEAD response, which Fastify would otherwise read to the end. */
 export async function endWithHead({ method }: FastifyRequest, { raw }: FastifyReply, payload: unknown): Promise<void> {
   if (method === 'HEAD' && payload instanceof Readable) finished(raw, () => payload.destroy())
 }
 
-/** Ends the connection of a client that stops in the middle of what it sends. */
+/** Times out a client that stalls mid-body (slowloris). */
 export async function endSilentBody({ raw }: FastifyRequest): Promise<void> {
   const { headers, socket } = raw
   if (headers['transfer-encoding'] === undefined && Number(headers['content-length'] ?? 0) === 0) return
-  // a request from inside this process comes without a connection
+  // Injected requests have no real socket.
   if (!(socket instanceof Socket)) return
   socket.setTimeout(BODY_SILENCE_MS)
   raw.once('end', () => socket.setTimeout(0))

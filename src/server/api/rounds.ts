@@ -1,19 +1,18 @@
 import { setTimeout as delay } from 'node:timers/promises'
 
-/** Time between two rounds of news, milliseconds; each reader adds one, so that many of them cost little. */
+/** Interval between rounds. Each reader adds 1 ms, which bounds the cost of many readers. */
 const ROUND_MS = 500
-/** Shortest time between two rounds, for readers that cannot wait. */
+/** Minimum interval, used when a new reader is waiting. */
 const HASTE_MS = 100
 
-/** One who reads what happens. */
 export interface Reader {
-  /** what came since it was last asked */
+  /** returns the updates since the last call */
   readonly take: () => Uint8Array | undefined
-  /** it shows nothing before its first news, which comes soon */
+  /** still needs its initial snapshot, so the next round starts early */
   readonly isNew?: boolean
 }
 
-/** Prepares the news of a round, which each reader then takes. Called a last time when no reader is left. */
+/** Prepares a round's updates for the readers. Called once more after the last reader leaves. */
 type Tell<R> = (changed: readonly string[], readers: readonly R[]) => Promise<void> | void
 
 interface Changes {
@@ -22,13 +21,13 @@ interface Changes {
 
 interface Seat {
   wake: () => void
-  /** why there is no more news */
+  /** why the feed ended */
   error?: unknown
 }
 
 /**
- * Looks in rounds at the jobs that changed, and wakes the readers: what a round costs is paid once, not for each of
- * them. It listens to the coordinator only while there is a reader.
+ * Batches job changes into rounds and wakes the readers, which share each round's cost. Subscribes to the coordinator
+ * only while there are readers.
  */
 export class Rounds<R extends Reader> {
   readonly #jobs: Changes
@@ -42,7 +41,7 @@ export class Rounds<R extends Reader> {
     this.#tell = tell
   }
 
-  /** What happens, until the signal aborts. */
+  /** Yields updates until the signal aborts. */
   async *read(reader: R, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     const seat: Seat = { wake: () => undefined }
     signal.addEventListener('abort', () => seat.wake())

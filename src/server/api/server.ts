@@ -27,25 +27,24 @@ import {
 import { JoiningRequest, readBodies } from './request-body.ts'
 import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
-/** Largest JSON body, bytes. Routes that take lists of files, or content, have limits of their own. */
+/** Default JSON body limit. Routes that take file lists or content set their own. */
 const BODY_BYTES = LIMITS.bodyBytes
-/** For requests whose answer is a stream: hundreds of one user may be open, each with its body in memory, bytes. */
+/** Body limit for streaming routes: a user may have hundreds open, each retaining its body. */
 export const SHORT_BODY_BYTES = 16 * 1024
-/** Largest body of a request without a valid token, bytes. */
 const STRANGERS_BODY_BYTES = LIMITS.anonymousBodyBytes
 const HEADERS_MS = 10_000
 const HTTP_OPTIONS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: HEADERS_MS / 2,
-  // see `requireHost`: Node's own refusal says nothing
+  // `requireHost` checks this instead, with a useful message.
   requireHostHeader: false,
   IncomingMessage: JoiningRequest,
   ServerResponse: CountedAnswer
 }
 
 /**
- * How the keys of a connection are agreed on. Many builds of Node would take large groups of Diffie-Hellman too, for
- * which a stranger's greeting of a kilobyte stops the process for up to a third of a second.
+ * TLS key exchange groups. Many Node builds also accept large finite-field Diffie-Hellman groups, with which a 1 KB
+ * ClientHello blocks the process for up to a third of a second.
  */
 const CURVES = [
   ...(process.versions.openssl.localeCompare('3.5', 'en', { numeric: true }) < 0 ? [] : ['X25519MLKEM768']),
@@ -57,20 +56,19 @@ export interface RunningServer {
   readonly close: () => Promise<void>
 }
 
-/** How requests of other machines come in. */
+/** Transport settings for remote clients. */
 export interface RemoteAccess {
-  /** certificate and key */
   readonly tls?: { readonly cert: string; readonly key: string }
-  /** address of the proxy that they come through: what it says of them is believed */
+  /** address of the reverse proxy whose forwarding headers are trusted */
   readonly proxy?: string
 }
 
 type Role = 'coordinator' | 'worker' | 'metrics page'
 
-/** A token for commands on this machine: only users who can read the node's data folder get it. */
+/** A token for local clients, available only to OS users who can read the data directory. */
 export const newLocalToken = (): string => randomBytes(32).toString('base64url')
 
-/** Starts a server for this machine alone, and writes where it is and its local token into the data folder. */
+/** Listens on loopback, and writes the URL and the local token to the data directory. */
 export async function listen(
   server: FastifyInstance,
   { port, dataDir }: { readonly port: number; readonly dataDir: string },
@@ -90,8 +88,8 @@ export async function listen(
 }
 
 /**
- * Lets browsers in at a port of this start. An open tab asks whatever listens at the port of a stopped node.
- * Another user could keep that connection, or leave a page in the cache, and be shown the next link to that port.
+ * Opens an ephemeral port for the dashboard. An open tab keeps polling a stopped node's port. Another OS user could
+ * listen there, keep the connection or poison the cache, and capture the next sign-in link for that port.
  */
 async function openPagePort({ server }: FastifyInstance): Promise<{ readonly url: string; close: () => void }> {
   const port = createPort({ allowHalfOpen: true, noDelay: true }, socket => server.emit('connection', socket))
@@ -99,19 +97,19 @@ async function openPagePort({ server }: FastifyInstance): Promise<{ readonly url
   return { url: `http://127.0.0.1:${(port.address() as AddressInfo).port}`, close: () => void port.close() }
 }
 
-/** Listens, and returns the URL. For "localhost" the framework would open a second server, without our limits. */
+/** Listens and returns the URL. For "localhost", Fastify would open a second server without our limits. */
 export const listenAtHost = async (server: FastifyInstance, host: string, port: number): Promise<string> =>
   await server.listen({ host: host === 'localhost' ? '127.0.0.1' : host, port })
 
-/** A server without routes that does not listen yet. It gives every error the same shape. */
+/** Creates a server with request limits and uniform errors. It has no routes and is not listening. */
 export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAccess = {}): FastifyInstance {
   const server = fastify({
     bodyLimit: STRANGERS_BODY_BYTES,
     forceCloseConnections: true,
     http: HTTP_OPTIONS,
-    // the schemas of the routes bound their ids, which have up to 256 characters of two code units each
+    // Route schemas limit ids to 256 characters, each up to two UTF-16 code units.
     routerOptions: { maxParamLength: 512 },
-    // HTTP allows a whole address here. The router would parse its host, and a made-up one takes a tenth of a second.
+    // Strip the host from absolute-form targets: the router takes 100 ms to parse a crafted one.
     rewriteUrl: ({ url = '' }) => url.replace(/^https?:\/\/[^/?#]*\/?/i, '/'),
     ...(tls === undefined ? {} : { https: { ...tls, ...HTTP_OPTIONS, ecdhCurve: CURVES } }),
     ...(proxy === undefined ? {} : { trustProxy: proxy }),
@@ -119,13 +117,13 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
       new NightshiftError(
         'NS_E_USAGE',
         `the ${PARTS[part] ?? part} of the request is not valid: ${describeErrors(errors as ErrorObject[])}`,
-        { remedy: 'correct what is named, and send the request again' }
+        { remedy: 'fix these fields and retry' }
       ),
     frameworkErrors: (error, _request, reply) => void sendError(fromHttp(error), reply),
     clientErrorHandler: answerBrokenRequest
   }) as unknown as FastifyInstance
   server.setValidatorCompiler(validatorCompiler(role))
-  // answers are built in the shape of their schemas; a serializer would only drop what a schema forgets
+  // Responses already match their schemas; a schema serializer would only drop unlisted fields.
   server.setSerializerCompiler(() => data => JSON.stringify(data))
   encryptInTurns(server.server)
   const connections = new ConnectionLimit(server.server)
@@ -134,16 +132,16 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   server.addHook('onRequest', answerInOrder)
   server.addHook('onRequest', async ({ raw }) => connections.know(raw.socket, undefined))
   server.addHook('onRequest', endSilentBody)
-  // a proxy with a cache would show the answer for one user to all
+  // A caching proxy would otherwise serve one user's response to others.
   server.addHook('onRequest', async ({ url }, reply) => {
     if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
   })
   server.addHook('onRequest', requireFewHeaders)
   server.addHook('onRequest', requireHost)
-  // a copy: a hash that stays in memory would keep all of the address that it was cut out of
+  // Cloned, as a retained slice (such as a hash) would keep the whole URL in memory.
   server.addHook('onRequest', async request => void (request.params = structuredClone(request.params)))
   server.addHook('onSend', endWithHead)
-  // a request that comes this far has passed the hooks that ask for a token
+  // Authentication hooks have passed by this point.
   server.addHook('preParsing', async request => {
     if (needsNoToken(request)) return
     const { user } = request as { readonly user?: FastifyRequest['user'] }
@@ -173,10 +171,10 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
   return server
 }
 
-/** Compiles the schema of a route at its first request: to compile all of them would double the time of a start. */
+/** Compiles each route's schema on first use; compiling all of them would double startup time. */
 function validatorCompiler(role: Role): (route: { schema: unknown }) => ValidateFunction {
   const ajv = new Ajv({
-    // published clients send numbers as text, and fields that other versions knew
+    // ByteNite clients send numbers as strings, and fields from other versions.
     removeAdditional: false,
     useDefaults: true,
     coerceTypes: role === 'coordinator',
@@ -195,17 +193,17 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
       check ??= ajv.compile(schema as object)
       if (check(...input)) return true
       const error = check.errors
-      // they have the body in them, and each route would keep its last ones
+      // Errors reference the body, and each validator would retain its last ones.
       check.errors = null
       return { error }
     }
-    // fastify then also says where the value stands, so that it can be replaced
+    // Makes Fastify pass the value's parent, so that coercion can replace the value.
     validate.schemaEnv = true
     return validate as unknown as ValidateFunction
   }
 }
 
-/** Files that are the same for all users: those of the page, and of the description of the API. */
+/** Whether the URL is a dashboard asset or part of the API documentation. */
 export const isOpenFile = (url: string): boolean => url.startsWith('/docs') || url.startsWith('/assets/')
 
 export const needsNoToken = ({ url, is404, routeOptions }: FastifyRequest): boolean =>
@@ -218,7 +216,7 @@ interface Route {
   readonly url: string
 }
 
-/** What to ask instead of a path that does not exist: the routes below the same noun, or all nouns. */
+/** The remedy for a 404: routes under the same prefix, or else all prefixes. */
 function routeRemedy(role: Role, url: string, routes: readonly Route[]): string {
   const nounOf = (path: string): string => path.split(/[/?]/, 3).join('/')
   const wanted = nounOf(url)
@@ -228,11 +226,11 @@ function routeRemedy(role: Role, url: string, routes: readonly Route[]): string 
       ? alike.map(route => `${route.method} ${route.url}`).join(', ')
       : [...new Set(routes.map(route => nounOf(route.url)))].join(', ')
   return role === 'worker'
-    ? `name the data folder of a coordinator with --data if you meant one; a worker has ${there}`
+    ? `name the data directory of a coordinator with --data if you meant one; a worker has ${there}`
     : `there is ${there}`
 }
 
-/** The credential of a request: the header has it plain, or after "Bearer". */
+/** The Authorization header, without its optional "Bearer" prefix. */
 export function credentialOf({ headers }: FastifyRequest): string {
   return (headers.authorization ?? '').replace(/^Bearer\s+/i, '').trim()
 }
@@ -242,10 +240,7 @@ export function isSameToken(given: string, expected: string): boolean {
   return a.length === b.length && timingSafeEqual(a, b)
 }
 
-/**
- * Refuses a request without a token that does not name this machine. A web page can let its own name point here, and
- * its browser would then show it what it asks for.
- */
+/** Guards tokenless requests against DNS rebinding: the Host header must name this machine. */
 export async function requireOwnName({ headers }: FastifyRequest): Promise<void> {
   const { host = '' } = headers
   const name = host
@@ -259,7 +254,7 @@ export async function requireOwnName({ headers }: FastifyRequest): Promise<void>
   })
 }
 
-/** Asks every request for the local token, or for the session of a browser that its owner has signed in. */
+/** Requires the local token or a dashboard session. */
 export function requireLocalToken(server: FastifyInstance, token: string, page: PageAccess): void {
   server.addHook('onRequest', async request => {
     if (isSameToken(credentialOf(request), token)) return
@@ -271,19 +266,19 @@ export function requireLocalToken(server: FastifyInstance, token: string, page: 
       return
     }
     throw new NightshiftError('NS_E_UNAUTHORIZED', 'the request carries no valid token', {
-      remedy: "use the token in api.json of the node's data folder"
+      remedy: "use the token in api.json of the node's data directory"
     })
   })
 }
 
-/** Takes long lists of files and long parameters in this scope, where a route has no limit of its own. */
+/** Raises the default body limit in this scope, for long file lists and parameters. */
 export function takeLongBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
     if (route.bodyLimit === BODY_BYTES) route.bodyLimit = LIMITS.largeBodyBytes
   })
 }
 
-/** Leaves the bodies of requests in this scope as streams, whatever type they say they have. */
+/** Leaves request bodies in this scope as streams, regardless of content type. */
 export function keepBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
     route.config = { ...route.config, isStream: true }
@@ -292,17 +287,17 @@ export function keepBodies(scope: FastifyInstance): void {
   scope.addContentTypeParser('*', (_request, _payload, done) => done(null))
 }
 
-/** Aborts when the client breaks off before its whole request is here. */
+/** Aborts if the client disconnects before the request is complete. */
 export function cutOff(request: FastifyRequest): AbortSignal {
   const aborted = new AbortController()
-  request.raw.once('aborted', () => aborted.abort(new NightshiftError('NS_E_ABORTED', 'the upload was cut off')))
+  request.raw.once('aborted', () => aborted.abort(new NightshiftError('NS_E_ABORTED', 'the upload was aborted')))
   return aborted.signal
 }
 
-/** Aborts when the connection of the answer closes, or has closed. */
+/** Aborts once the response's connection is closed. */
 export function readerGone({ raw }: FastifyReply): AbortSignal {
   const gone = new AbortController()
-  const end = (): void => gone.abort(new NightshiftError('NS_E_ABORTED', 'the reader has gone'))
+  const end = (): void => gone.abort(new NightshiftError('NS_E_ABORTED', 'the client disconnected'))
   raw.once('close', end)
   if (raw.destroyed) end()
   return gone.signal

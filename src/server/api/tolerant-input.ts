@@ -5,8 +5,8 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 
 /**
- * Brings a request body into the spelling of its schema: published clients write `data_source` and `dataSource`. Keys
- * that the schema does not know stay as they are, and so do maps of the user's own, such as parameters.
+ * Normalizes body keys to the schema's spelling: ByteNite clients send both `data_source` and `dataSource`. Unknown
+ * keys and user-defined maps, such as parameters, are left unchanged.
  */
 export function tolerantInput(schema: TSchema, value: unknown): unknown {
   if (schema['type'] === 'array' && Array.isArray(value))
@@ -15,7 +15,7 @@ export function tolerantInput(schema: TSchema, value: unknown): unknown {
   if (properties === undefined || !isObject(value)) return value
   const result = respelled(value, Object.keys(properties))
   for (const [key, property] of Object.entries(properties)) {
-    // clients send null for what they leave out
+    // Clients send null for omitted fields.
     if (result[key] === null && !takesNull(property)) delete result[key]
     else if (key in result) result[key] = tolerantInput(property, result[key])
   }
@@ -24,10 +24,10 @@ export function tolerantInput(schema: TSchema, value: unknown): unknown {
 
 const takesNull = ({ anyOf = [] }: TSchema): boolean => (anyOf as TSchema[]).some(({ type }) => type === 'null')
 
-/** @throws NS_E_USAGE when two keys are one */
+/** @throws NS_E_USAGE if two keys normalize to the same one */
 function respelled(value: Record<string, unknown>, keys: readonly string[]): Record<string, unknown> {
   try {
-    // unknown fields are ignored, however many: here each is read once
+    // No limit on unknown fields: each is visited only once.
     return canonicalKeys(value, spellings(keys), Infinity)
   } catch (error) {
     throw new NightshiftError('NS_E_USAGE', `the body of the request is not valid: ${errorMessage(error)}`, {
@@ -36,7 +36,7 @@ function respelled(value: Record<string, unknown>, keys: readonly string[]): Rec
   }
 }
 
-/** Fields that a request has and its schema does not, in words; empty when there is none. They are ignored. */
+/** Describes the ignored fields that the schema does not define; empty if there are none. */
 export function unknownFields(schema: TSchema, value: unknown): string {
   return describeErrors(unknownIn(schema, value, ''))
 }

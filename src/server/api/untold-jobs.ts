@@ -1,12 +1,12 @@
 import type { JobAccess } from '../../coordinator/access/jobs.ts'
 
 /**
- * What a round tells of the jobs of one user, characters; the others come in the next ones. Thousands may have changed,
- * and slow readers keep many rounds in memory.
+ * Update budget per user and round; the rest is deferred. Thousands of jobs may have changed, and slow readers buffer
+ * many rounds.
  */
 const USER_CHARS = 1024 * 1024
 
-/** Jobs that have changed, and of which a feed has not told yet. */
+/** Changed jobs that a feed has not published yet. */
 export class UntoldJobs {
   readonly #jobs: Pick<JobAccess, 'record'>
   readonly #ids = new Set<string>()
@@ -20,8 +20,8 @@ export class UntoldJobs {
   }
 
   /**
-   * Goes through those that have room in this round, with the ones that have just changed.
-   * @param tell makes the news of a job, and returns its characters; a job that it adds again comes in a later round
+   * Adds `changed`, then publishes the jobs that fit into this round.
+   * @param publish builds a job's update and returns its length; a job that it re-adds waits for a later round
    */
   takeRound(changed: readonly string[], tell: (id: string) => number): void {
     const charsOf = new Map<string, number>()

@@ -6,16 +6,16 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { OWNER } from '../service/people.ts'
 
-/** Questions of one user that are answered at a time, and commands that are carried out; the others wait. */
+/** Concurrent requests per user, counted separately for reads and writes. */
 const AT_ONCE = LIMITS.concurrentRequests
-/** Of commands with longer bodies one is carried out: such a body is in memory several times, bytes. */
+/** Writes with larger bodies run one at a time, since a body is copied several times. */
 const LONG_BODY_BYTES = 1024 * 1024
-/** Most that wait in one queue: as many as a user has connections. Those whose clients have gone stay in it too. */
+/** Queue length, equal to a user's connection limit. Requests of disconnected clients still count. */
 const MOST_WAITING = LIMITS.queuedRequests
 
 /**
- * Lets requests of one user wait for each other: their bodies and answers are in memory, and many at a time would fill
- * it. A slow reader keeps its place until it has read all. What comes or goes as a stream keeps no other waiting.
+ * Limits each user's concurrent requests, to bound the memory for bodies and responses. A slow reader holds its permit
+ * until it has read everything. Streamed requests and responses hold none.
  */
 export function queueRequests(server: FastifyInstance): void {
   const [reads, writes, largeWrites] = [new Limiter(AT_ONCE), new Limiter(AT_ONCE), new Limiter(1)]
@@ -24,7 +24,7 @@ export function queueRequests(server: FastifyInstance): void {
   server.addHook('onRoute', route => {
     const { handler } = route
     route.handler = function (request, reply) {
-      // its place was given back when its client went, so nothing would count it
+      // The permit was released on disconnect, so the handler would run outside the limit.
       if (ends.has(request) && reply.raw.destroyed) throw clientGone()
       works.set(request, handler.call(this, request, reply))
       return works.get(request)
@@ -33,12 +33,12 @@ export function queueRequests(server: FastifyInstance): void {
   server.addHook('preParsing', async (request, { raw }) => {
     const { id } = (request.user as FastifyRequest['user'] | undefined) ?? { id: OWNER }
     if (id === OWNER || request.routeOptions.config.isStream === true) return
-    // a command may wait for an image for minutes
+    // Reads have their own queue, since a write may wait minutes for an image.
     const isLong = longestBody(request) > LONG_BODY_BYTES
     const limiter = isLong ? largeWrites : request.method === 'GET' ? reads : writes
     const { socket } = request.raw
     const { timeout = 0 } = socket
-    // nothing is read meanwhile, so the client is not to blame for the silence
+    // Suspend the idle timeout: the socket is not read while queued.
     if (socket instanceof Socket) socket.setTimeout(0)
     const end = await placeIn(limiter, id)
     if (raw.destroyed) {
@@ -46,7 +46,7 @@ export function queueRequests(server: FastifyInstance): void {
       throw clientGone()
     }
     ends.set(request, end)
-    // a command goes on when its client has gone, with its body in memory
+    // A handler keeps running after a disconnect, and retains the body.
     raw.once('close', () => void Promise.allSettled([works.get(request)]).then(end))
     if (socket instanceof Socket) socket.setTimeout(timeout)
   })
@@ -55,28 +55,25 @@ export function queueRequests(server: FastifyInstance): void {
   })
 }
 
-const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client has gone')
+const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client disconnected')
 
-/** Waits for a place in a queue, and returns what gives it back. */
+/** Waits for a permit and returns its release function. */
 async function placeIn(limiter: Limiter, user: string): Promise<() => void> {
   if (limiter.waiting(user) >= MOST_WAITING)
-    throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user wait already`, {
-      remedy: 'ask again when the earlier ones are answered'
+    throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user are already queued`, {
+      remedy: 'retry once earlier requests have completed'
     })
   const release = await limiter.acquire({ scope: user })
-  // not at once: hundreds of requests that came together would be answered before anything else runs
+  // Deferred, or a burst of hundreds of requests would starve the event loop.
   return () => void setImmediate(release)
 }
 
-/** Bytes of a body that has still to be read, at the most. */
+/** Upper bound on the size of the unread body. */
 function longestBody({ headers, routeOptions }: FastifyRequest): number {
   return headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : routeOptions.bodyLimit
 }
 
-/**
- * Lets what is read for one user wait for the rest of it: lists of very many files are in memory as long as somebody
- * reads them, however slowly.
- */
+/** Limits each user's concurrent large reads. A long file list stays in memory until the client has read it. */
 export class ReadQueues {
   readonly #limiter: Limiter
 

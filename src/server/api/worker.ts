@@ -17,21 +17,21 @@ import { pageRoutes } from './routes/page.ts'
 import { pageSessionRoutes } from './routes/sessions.ts'
 import { type MetricsAddress, serveMetrics, workerMetrics } from './metrics.ts'
 
-/** Longest pause that ends by itself, milliseconds. */
+/** Limit for a timed pause. */
 const LONGEST_PAUSE_MS = 366 * 86_400_000
 
 const PauseSchema = Type.Object(
   {
-    /** how long; without it until resumed, milliseconds */
+    /** default: until resumed */
     forMs: Type.Optional(Type.Number({ minimum: 1, maximum: LONGEST_PAUSE_MS })),
-    /** end what runs and give its memory back, instead of holding it for a while */
+    /** stop running tasks and free their memory instead of suspending them */
     release: Type.Boolean({ default: false })
   },
   { additionalProperties: false }
 )
 
 export interface ServedWorkerOptions extends WorkerOptions {
-  /** of the metrics page, for Prometheus; none without it */
+  /** Prometheus listener; off by default */
   readonly metrics?: MetricsAddress
   /** the coordinator that may net what this worker is owed */
   readonly belongsTo?: string
@@ -93,7 +93,7 @@ export interface ServedWorkerStatus extends WorkerStatus {
   readonly failedSelfTests?: Readonly<Record<string, string>>
 }
 
-/** What the owner of a machine sees of its worker, and says to it. */
+/** Status and control routes for the machine's owner. */
 function workerRoutes(server: FastifyInstance, node: WorkerNode): void {
   const startedAt = Date.now()
   const status = (): ServedWorkerStatus => ({

@@ -21,16 +21,16 @@ import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
 
 export interface OwnedBlock extends RegisteredBlock, Omit<Ownership, 'hash'> {}
 
-/** Most that one user may have pushed under names, bytes: it is all in memory. The owner has no limit. */
+/** Per-user quota for registered blocks, which are held in memory. The owner is exempt. */
 const MAX_BYTES = LIMITS.memberAppBytes
 
-/** Apps and engines that were pushed. Users see their own, and those that others have published. */
+/** Pushed apps and engines. Users see their own and public ones. */
 export class Catalog {
   readonly #store: Store
   readonly #clock: Clock
   readonly #blocks: BlockRegistry
   readonly #rights: ContentRights
-  /** the owner of a name must not change between a check and what follows from it */
+  /** prevents a name's owner from changing between check and use */
   readonly #oneByOne = pLimit(1)
 
   constructor(store: Store, clock: Clock, blocks: BlockRegistry, rights: ContentRights) {
@@ -41,9 +41,9 @@ export class Catalog {
   }
 
   /**
-   * Stores a block. With `register` jobs can name it by its tag from now on.
-   * @throws NS_E_FORBIDDEN when the name belongs to another user: a higher version would run in place of theirs
-   * @throws NS_E_TOO_LARGE when it is more than a user may have
+   * Stores a block. With `register`, jobs can refer to it by tag.
+   * @throws NS_E_FORBIDDEN if another user owns the name, since a higher version would shadow theirs
+   * @throws NS_E_TOO_LARGE if the user's quota is exceeded
    */
   async push(
     user: User,
@@ -53,7 +53,7 @@ export class Catalog {
     const lacking = await this.#rights.firstLacking(user, wanted.files)
     if (lacking !== undefined) throw blockFileNotUploaded(lacking.path)
     const pushed = { ...wanted, by: user.id === OWNER ? undefined : user.id }
-    // this may take long: the name is looked at after it
+    // This can be slow, so name ownership is checked afterwards.
     const result = await this.#blocks.push({ ...pushed, register: false }, requireRight)
     if (pushed.register) await this.#oneByOne(async () => await this.#register(user, pushed, result))
     if (rightsOf(pushed, OWNER).length > 0) await this.#store.batch([BLOCK_PUSHERS.put([result.hash, user.id], true)])
@@ -72,8 +72,8 @@ export class Catalog {
       throw new NightshiftError('NS_E_FORBIDDEN', `another user has pushed a block named ${name}`, {
         remedy: 'choose another name in manifest.json'
       })
-    // Administrators may add versions to the name of another, but jobs that name it run the highest. One that is not
-    // active counts too, as its author can switch it on.
+    // Administrators may add versions under another user's name, but jobs run the highest version. Inactive ones count
+    // too, since their author can reactivate them.
     const others = versions.filter(({ owner }) => owner !== user.id)
     const { other } = resolveTag(name, [
       { name, version, other: undefined },
@@ -91,14 +91,14 @@ export class Catalog {
         { remedy: 'delete some' }
       )
     const now = this.#clock.now()
-    // a member can take a tag first, and must not publish what an administrator pushes in its place
+    // A member could squat on a tag; an administrator's replacement must not inherit its visibility.
     const earlier = versions.find(({ tag, owner }) => tag === stored.tag && owner === user.id)
     const { isPublic = false, createdAt = now } = earlier ?? {}
     const ownership = { owner: user.id, isPublic, createdAt, updatedAt: now, hash: stored.hash }
     await this.#blocks.register(stored, pushed.replace, [BLOCK_OWNERS.put(stored.tag, ownership)])
   }
 
-  /** What a user may use; for an administrator all. */
+  /** The blocks visible to a user. Administrators see all. */
   async list(user: User): Promise<readonly OwnedBlock[]> {
     return (await this.#all()).filter(block => block.isPublic || mayChange(user, block))
   }
@@ -108,7 +108,7 @@ export class Catalog {
     for await (const [tag, ownership] of BLOCK_OWNERS.entries(this.#store)) owners.set(tag, ownership)
     return (await this.#blocks.list()).flatMap(found => {
       const { hash = found.block.hash, ...ownership } = owners.get(found.tag) ?? ownedBy(OWNER, 0)
-      // its tag has got another block since the owners were read, which may be private to another user
+      // The tag was reassigned since the owners were read, possibly to another user's private block.
       return hash === found.block.hash ? { ...found, ...ownership } : []
     })
   }
@@ -125,10 +125,10 @@ export class Catalog {
   }
 
   /**
-   * The name by which the coordinator finds the block that a user means. It has one namespace: a private block of
-   * another user must not answer to a name.
-   * @throws NS_E_BLOCK_UNKNOWN or NS_E_BLOCK_INACTIVE; NS_E_FORBIDDEN for another member's block that would have
-   * rights of this user
+   * Resolves a block name for this user. The coordinator has a single namespace, so other users' private blocks must
+   * be excluded here.
+   * @throws NS_E_BLOCK_UNKNOWN or NS_E_BLOCK_INACTIVE; NS_E_FORBIDDEN if another member's block would gain this user's
+   * privileges
    */
   async resolve(user: User, name: string, kind: BlockKind): Promise<string> {
     if (kind !== 'app' && builtinEngines[kind](name) !== undefined) return name
@@ -138,7 +138,7 @@ export class Catalog {
       if (!(await Promise.all(pushers)).includes(true)) requireHarmless(user, name, block)
       return name
     }
-    // one that is pushed meanwhile would have no owner yet, and count as that of the coordinator's owner
+    // A concurrently pushed block has no owner record yet, and would be attributed to the coordinator's owner.
     const found = await this.#oneByOne(async () => {
       const visible = (await this.list(user)).map(found => ({ ...versionOf(found), active: found.active, found }))
       return resolveTag(name, visible).found
@@ -146,12 +146,12 @@ export class Catalog {
       throw withEngineNames(error, kind)
     })
     if (![user.id, OWNER].includes(found.owner)) requireHarmless(user, found.tag, found.block)
-    // by its hash: its author may give the tag to another block before the job has it
+    // Pin by hash: the author could reassign the tag before the job loads it.
     return `sha256:${found.block.hash}`
   }
 
   /**
-   * Checks parameters against what the blocks of a job say of them.
+   * Validates a job's parameters against its blocks' schemas.
    * @throws NS_E_PARAMS_INVALID
    */
   async checkParams(
@@ -166,12 +166,10 @@ export class Catalog {
     }
   }
 
-  /** Lets jobs use a block, or no longer lets them. */
   async setActive(user: User, name: string, isActive: boolean): Promise<void> {
     await this.#oneByOne(async () => await this.#blocks.setActive((await this.#own(user, name)).tag, isActive))
   }
 
-  /** Shows a block to all users, or to its owner alone. */
   async setPublic(user: User, name: string, isPublic: boolean): Promise<void> {
     await this.#oneByOne(async () => {
       const { tag, owner, createdAt, block } = await this.#own(user, name)
@@ -180,7 +178,7 @@ export class Catalog {
     })
   }
 
-  /** Takes a block away. Jobs that have begun keep it. */
+  /** Deletes a block. Started jobs keep their copy. */
   async delete(user: User, name: string): Promise<string> {
     return await this.#oneByOne(async () => {
       const { tag } = await this.#own(user, name)
@@ -198,7 +196,7 @@ export class Catalog {
   }
 }
 
-/** What a block can do in the name of the user who runs it, in words. Only the owner's apps reach into the network. */
+/** Describes the privileges a block gets from the user who runs it. Only the owner's reach private addresses. */
 function rightsOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readonly string[] {
   const { platform, platform_config: config } = manifest
   return [
@@ -209,7 +207,7 @@ function rightsOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readon
   ]
 }
 
-/** For a block that neither this user nor the owner of the coordinator has pushed. */
+/** Applies to blocks pushed by neither this user nor the coordinator's owner. */
 function requireHarmless(user: User, name: string, block: Block): void {
   const rights = rightsOf(block, user.id)
   if (rights.length === 0) return

@@ -5,14 +5,14 @@ import type { BlobRef } from '../../model/services.ts'
 import type { User } from './records.ts'
 
 /**
- * A hash gives no right to content: an app can tell its author the hashes of what others give it. A member has what
- * they sent, and what their jobs and the blocks that they see name. All else must answer as if it were not here.
+ * Access control for content. Knowing a hash is not enough, since an app can leak input hashes to its author. Members
+ * may access their uploads and the files of their jobs and of visible blocks. Anything else must appear not to exist.
  */
 export class ContentRights {
   readonly #content: Pick<ContentAccess, 'isOf'>
   readonly #blocksOf: (user: User) => Promise<readonly { readonly block: Block }[]>
 
-  /** @param blocksOf those that a user sees */
+  /** @param blocksOf returns the blocks visible to a user */
   constructor(
     content: Pick<ContentAccess, 'isOf'>,
     blocksOf: (user: User) => Promise<readonly { readonly block: Block }[]>
@@ -25,7 +25,7 @@ export class ContentRights {
     return (await this.firstLacking(user, [{ sha256 }])) === undefined
   }
 
-  /** The first of these files that is not the user's to name. */
+  /** The first of these files that the user may not access. */
   async firstLacking<T extends Pick<BlobRef, 'sha256'>>(user: User, files: readonly T[]): Promise<T | undefined> {
     if (user.role === 'admin') return undefined
     let blocks: readonly { readonly block: Block }[] | undefined

@@ -8,7 +8,7 @@ import { COUPONS, EXCHANGE_RATE } from './tables.ts'
 import type { Coupon, ExchangeRate } from './records.ts'
 
 const ID_CHARS = 8
-/** letters and digits that look different from each other */
+/** excludes look-alike characters */
 const LETTERS = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
 const MAX_COUPONS = 100_000
 
@@ -27,10 +27,10 @@ export class Coupons {
     this.#ledger = ledger
   }
 
-  /** Makes a coupon and returns its code, for the only time. */
+  /** Creates a coupon. Its code cannot be retrieved later. */
   async create(amount: string, expiresAt?: number): Promise<{ readonly code: string; readonly coupon: Coupon }> {
     const units = parseByc(amount)
-    if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'a coupon is for more than nothing')
+    if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'the coupon amount must be positive')
     if ((await this.list()).length >= MAX_COUPONS)
       throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_COUPONS} coupons, and more are not allowed`)
     const letters = [...this.#random.bytes(20)].map(byte => LETTERS[byte % LETTERS.length] ?? '').join('')
@@ -52,8 +52,8 @@ export class Coupons {
   }
 
   /**
-   * Puts the ByteChips of a coupon into the purse of a user. The user may ask again when the answer was lost.
-   * @throws NS_E_COUPON when there is no such coupon, or it has ended or was used
+   * Credits a coupon to the user's account. Idempotent for that user.
+   * @throws NS_E_COUPON if the coupon is unknown, expired or used
    */
   async redeem(userId: string, code: string): Promise<Coupon> {
     return await this.#oneByOne(async () => await this.#redeem(userId, code))
@@ -68,10 +68,10 @@ export class Coupons {
     if (coupon.redeemedBy !== undefined && coupon.redeemedBy !== userId)
       throw new NightshiftError('NS_E_COUPON', 'this coupon was used already')
     if (coupon.redeemedBy === undefined && (coupon.expiresAt ?? Infinity) <= now)
-      throw new NightshiftError('NS_E_COUPON', 'this coupon has ended')
+      throw new NightshiftError('NS_E_COUPON', 'this coupon has expired')
     if (coupon.isPaid === true) return coupon
     const redeemed: Coupon = { ...coupon, redeemedBy: userId, redeemedAt: coupon.redeemedAt ?? now }
-    // whose it is comes first: after a crash between these steps its user asks again, and the ledger records it once
+    // Record the claim first. After a crash the user retries, and the ledger deduplicates the top-up.
     await this.#save(redeemed)
     await this.#ledger.topUp(coupon.amount, { user: userId, key: `coupon:${coupon.id}`, note: `coupon ${coupon.id}` })
     const paid: Coupon = { ...redeemed, isPaid: true }

@@ -10,26 +10,26 @@ import { OWNER } from './people.ts'
 import type { User } from './records.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
 
-/** Longest job as text, without its list of files: more could not run, and each answer about the job has all of it. */
+/** Maximum JSON size of a job, excluding its file list. A larger one could not run, and every response repeats it. */
 const MAX_JOB_CHARS = 4 * 1024 * 1024
-/** Most memory for the jobs of one user, bytes. This limit and those around it are not for the owner. */
+/** Memory quota for one user's jobs. The owner is exempt from all of these limits. */
 const MAX_BYTES = LIMITS.memberJobBytes
-/** The same with the blocks that each job has with it. */
+/** The quota including each job's blocks. */
 const MAX_JOB_BYTES = 512 * 1024 * 1024
-/** Most jobs of one user, ended ones included: lists, fair turns and clean-ups go through all of them. */
+/** Per user, including ended jobs: listing, fair-share scheduling and cleanup iterate over all of them. */
 const MAX_JOBS = LIMITS.memberJobs
 
 type CommandJobs = Pick<JobAccess, 'ids' | 'has' | 'get' | 'running'>
 
-/** All jobs as users see them: from the first draft on, with what they were made of. Each user sees their own. */
+/** Index of all drafts and jobs with their orders. Members see only their own. */
 export class JobList {
   readonly #jobs: JobAccess
   readonly #commands: CommandJobs | undefined
   readonly #orders = new Map<string, Order>()
   readonly #sizes = new WeakMap<Order, number>()
-  /** sorted once, until an order is added or removed */
+  /** cached until an order is added or removed */
   #newestFirst: readonly Order[] | undefined
-  /** how many jobs there were when orders and jobs were matched; undefined when orders changed since */
+  /** job count at the last reconciliation; undefined if orders have changed since */
   #matched: number | undefined
   readonly #orderings: Orderings<Order>
   readonly #listeners = new Set<(id: string) => void>()
@@ -56,8 +56,8 @@ export class JobList {
   }
 
   /**
-   * Finds a job that the user may see, by its id or a unique beginning of it.
-   * @throws NS_E_JOB_UNKNOWN, also for a job of another user
+   * Finds a visible job by id or unique id prefix.
+   * @throws NS_E_JOB_UNKNOWN, also for another user's job
    */
   get(user: User, id: string): OrderedJob {
     if (!this.#orders.has(id)) this.#matchJobs()
@@ -97,7 +97,7 @@ export class JobList {
     return order !== undefined && this.#isThere(order) && maySee(user, order)
   }
 
-  /** The user's jobs, newest first or as asked for; those of everybody for an administrator. */
+  /** A page of the user's jobs, newest first by default. Administrators see all jobs. */
   page(
     user: User,
     { offset, limit, orderBy, wanted }: JobsWanted
@@ -110,20 +110,20 @@ export class JobList {
       maySee(user, order) &&
       (text === undefined || `${order.id} ${order.name} ${order.app}`.toLowerCase().includes(text)) &&
       (states === undefined || states.includes(this.#summary(order.id)?.state ?? 'DRAFT'))
-    // an administrator who wants all of them gets a page without a look at each
+    // Fast path: an administrator's unfiltered list needs no scan.
     const found = wanted === undefined && user.role === 'admin' ? all : all.filter(isWanted)
     const ordering = orderingOf(orderBy, this.#orderings)
     const page = (ordering === undefined ? found : [...found].sort(ordering)).slice(offset, offset + limit)
     return { total: found.length, ids: page.map(({ id }) => id) }
   }
 
-  /** What each of these jobs takes on the disk, bytes. */
+  /** Disk usage of each job, in bytes. */
   async sizesOf(ids: readonly string[]): Promise<ReadonlyMap<string, number | undefined>> {
     const sized = await this.#jobs.withSizes(ids.filter(id => this.#jobs.has(id)).map(id => this.#jobs.get(id)))
     return new Map(sized.map(({ id, bytes }) => [id, bytes]))
   }
 
-  /** Tasks that machines have at the moment, of all the jobs that the user may see. */
+  /** Running tasks of all jobs visible to the user. */
   running(user: User): readonly (RunningTask & { readonly jobId: string })[] {
     this.#matchJobs()
     return [...this.#orders.values()]
@@ -131,7 +131,7 @@ export class JobList {
       .flatMap(({ id }) => this.runningTasks(id).map(task => ({ jobId: id, ...task })))
   }
 
-  /** Calls `listener` with each job that is made, changes or is removed, until the returned function is called. */
+  /** Subscribes to job creation, changes and removal. Returns the unsubscribe function. */
   onChange(listener: (id: string) => void): () => void {
     const stop = this.#jobs.onChange(listener)
     this.#listeners.add(listener)
@@ -141,17 +141,17 @@ export class JobList {
     }
   }
 
-  /** What is known under exactly this id, of any user. */
+  /** Looks up an order by exact id, without an access check. */
   order(id: string): Order | undefined {
     return this.#orders.get(id)
   }
 
-  /** Those of all users that did not start yet. */
+  /** All users' drafts. */
   drafts(): readonly Order[] {
     return [...this.#orders.values()].filter(({ id, isStarted }) => isStarted !== true && !this.#jobs.has(id))
   }
 
-  /** Takes an order in, in place of an earlier one with its id. */
+  /** Inserts or replaces an order. */
   put(order: Order): OrderedJob {
     this.#orders.set(order.id, order)
     this.#noteChange(order.id)
@@ -163,7 +163,7 @@ export class JobList {
     this.#noteChange(id)
   }
 
-  /** @throws NS_E_TOO_LARGE when this order is more than its user may have besides the others */
+  /** @throws NS_E_TOO_LARGE if the order would exceed its user's quota */
   requireRoom(order: Order, sharedBytes = SHARED_BYTES): void {
     if (order.user === OWNER) return
     if (JSON.stringify({ ...order, files: [] }).length > MAX_JOB_CHARS) {
@@ -208,7 +208,7 @@ export class JobList {
     return size
   }
 
-  /** Jobs that did not begin as an order get one in memory, and orders of removed jobs go. */
+  /** Creates in-memory orders for jobs that have none, and drops the orders of removed jobs. */
   #matchJobs(): void {
     if (this.#matched === this.#jobs.count) return
     for (const id of this.#jobs.ids()) if (!this.#orders.has(id)) this.put(orderOf(id, this.#jobs.submitted(id)))
@@ -226,7 +226,7 @@ export class JobList {
     for (const listener of this.#listeners) listener(id)
   }
 
-  /** False for the order of a job that was removed, by command or because its time was over. */
+  /** False if the order's job was deleted or has expired. */
   #isThere(order: Order): boolean {
     return order.isStarted !== true || this.hasStarted(order.id)
   }

@@ -11,13 +11,13 @@ interface JoinContext {
   readonly key: ServiceKey
   readonly clock: Clock
   readonly coordinator: Pick<CoordinatorAccess, 'addresses' | 'addOwnMachine'>
-  /** of the private network that this coordinator is in */
+  /** key of the coordinator's private network */
   readonly networkKey?: Uint8Array
 }
 
 /**
- * Codes with which machines join this coordinator as its owner's. One code serves any number of machines until it ends.
- * None is stored: the secret of a code follows from its end and the coordinator's own key, so codes survive restarts.
+ * Codes that enrol machines as own workers. A code is reusable until it expires. Its secret is derived from its expiry
+ * and the service key, so codes need no storage and survive restarts.
  */
 export class JoinCodes implements Joins {
   readonly name = hostname()
@@ -49,13 +49,13 @@ export class JoinCodes implements Joins {
     if (endsAt * 1000 < clock.now())
       throw new NightshiftError(
         'NS_E_JOIN',
-        `this join code ended at ${new Date(endsAt * 1000).toLocaleString('en-GB')}`
+        `this join code expired at ${new Date(endsAt * 1000).toLocaleString('en-GB')}`
       )
     await coordinator.addOwnMachine(peer, name)
   }
 }
 
-/** Where other machines find this one; its own loopback only where there is nothing else. */
+/** Direct addresses to advertise; loopback only as a last resort. */
 function placesOf(addresses: readonly string[]): readonly string[] {
   const places = addresses
     .filter(address => !address.includes('/p2p-circuit'))

@@ -47,15 +47,15 @@ interface OrderContext {
   readonly random: Random
 }
 
-/** What users do with jobs, from the first draft on. */
+/** User operations on drafts and jobs. */
 export class Orders {
   readonly #context: OrderContext
   readonly #list: JobList
-  /** jobs that were started, and have their file still to be copied */
+  /** started jobs whose upload has not been copied yet */
   readonly #uploaded = new Set<string>()
   /** orders that are being stored or started */
   readonly #busy = new Set<Order>()
-  /** by user and id: a change that is stored beside another would undo it */
+  /** serializes changes per user and id, to prevent lost updates */
   readonly #changes = new Limiter(1)
 
   private constructor(context: OrderContext) {
@@ -80,10 +80,9 @@ export class Orders {
   }
 
   /**
-   * Makes a job. One that is there already under its id is changed while it does not run, and else shown as it is: so a
-   * request whose answer was lost can be sent again.
-   * @param options.startsNow runs it at once; nothing is left of a job that cannot start
-   * @throws NS_E_TEMPLATE_INVALID, or NS_E_CONFIG when no app is named
+   * Creates a job, idempotently: an existing draft with this id is updated, and a started job is returned as is.
+   * @param options.startsNow starts it immediately; nothing is stored if that fails
+   * @throws NS_E_TEMPLATE_INVALID, or NS_E_CONFIG if no app is given
    */
   async create(
     user: User,
@@ -110,7 +109,7 @@ export class Orders {
     return await this.#withId(order, async () => await this.#save(order))
   }
 
-  /** Hashes of the blocks that jobs to come name, as drafts and templates say. */
+  /** Hashes of the blocks referenced by drafts and templates. */
   async blocksNamed(): Promise<ReadonlySet<string>> {
     const names = [...this.#list.drafts(), ...(await this.#context.templates.all())].flatMap(
       ({ app, partitioner, assembler }) => [app, partitioner, assembler]
@@ -118,12 +117,12 @@ export class Orders {
     return new Set(names.flatMap(name => (name.startsWith('sha256:') ? name.slice(7) : [])))
   }
 
-  /** Tells what a job would cost and take. Nothing is stored or started. */
+  /** Estimates a job's cost and duration without storing or starting it. */
   async plan(user: User, wanted: OrderChange, chunks: number | undefined, signal: AbortSignal): Promise<JobPlan> {
     return await this.#plan(await this.#orderOf(user, wanted, newJobId(this.#context.random)), chunks, signal)
   }
 
-  /** What a job that does not run yet would cost and take. */
+  /** Estimates a draft's cost and duration. */
   async planOf(user: User, id: string, signal: AbortSignal): Promise<JobPlan> {
     return await this.#plan(this.#draft(user, id), undefined, signal)
   }
@@ -132,7 +131,7 @@ export class Orders {
     return await this.#context.jobs.plan(await this.#requestOf(order), { user: order.user }, chunks, signal)
   }
 
-  /** The id of the job that a user makes with an idempotency key. Others cannot work it out, and take it first. */
+  /** Derives a job id from an idempotency key. The HMAC stops others from predicting and squatting on it. */
   idFor(user: User, key: string): string {
     const digest = createHmac('sha256', this.#context.key.for('jobs')).update(`${user.id}\n${key}`).digest()
     return newJobId({ bytes: count => digest.subarray(0, count) })
@@ -165,8 +164,8 @@ export class Orders {
   }
 
   /**
-   * Changes an order that does not run yet. Parameters replace those of the same block.
-   * @throws NS_E_FORBIDDEN when it is of another user, whose secrets an administrator could send elsewhere
+   * Changes a draft. Parameters are replaced per block.
+   * @throws NS_E_FORBIDDEN for another user's draft, through which an administrator could exfiltrate their secrets
    */
   async change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
     requireSource(change)
@@ -183,10 +182,10 @@ export class Orders {
     const params = merged(order.params, change.params)
     if (change.params !== undefined) {
       await this.#context.catalog.checkParams(this.#userOf(order), { ...order, params })
-      // It may have begun meanwhile. No second try: its user could have one follow the other without end.
+      // The draft may have started or been replaced meanwhile. No retry: the user could make it loop forever.
       if (this.#draft(user, id) !== order)
-        throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was made anew while its parameters were checked`, {
-          remedy: 'ask again'
+        throw new NightshiftError('NS_E_JOB_STATE', `job ${id} was replaced while its parameters were checked`, {
+          remedy: 'retry the request'
         })
     }
     requireRight?.()
@@ -194,7 +193,7 @@ export class Orders {
     return await this.#withId(changed, async () => await this.#save(changed))
   }
 
-  /** Starts the job, or a failed job again. A job that runs already goes on. */
+  /** Starts a draft or retries a failed job. Does nothing for a running job. */
   async run(user: User, id: string, config: Params = {}, requireRight?: RequireRight): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
     if (job === undefined) return await this.#start({ ...order, config: { ...order.config, ...config } }, requireRight)
@@ -202,8 +201,8 @@ export class Orders {
   }
 
   /**
-   * Keeps the id of an order for its user meanwhile. Users choose ids, and a start can wait long for an image: it would
-   * then get the upload or the results of another one with that id.
+   * Reserves the order's id for its user during `work`. Clients choose ids and a start can wait long for an image, so
+   * it could otherwise pick up the upload or results of another user's job with that id.
    */
   async #withId(order: Order, work: () => Promise<OrderedJob>): Promise<OrderedJob> {
     const { id, user } = order
@@ -227,7 +226,7 @@ export class Orders {
         remedy: 'PUT it to dataSource.params.tempUrl, then run the job'
       })
     const request = await this.#requestOf(order)
-    // a wrong place, name or secret is told now, not when the work is done and paid
+    // Reject a bad location or secret now, before the work is done and paid for.
     if (request.dataDestination !== undefined && kindOf(request.dataDestination) === 'url') throw notWritable()
     for (const location of [request.dataSource, request.dataDestination])
       if (location !== undefined) await places.open(order, location)
@@ -236,12 +235,12 @@ export class Orders {
     return await this.#noteStart(order)
   }
 
-  /** Removes the uploaded file once the job has a copy on disk, which is sure when it has chunks. */
+  /** Removes the upload once the job has chunks, which guarantees that it has its own copy. */
   #letUploadGo(id: string): void {
     const { jobs, uploads } = this.#context
     if (!this.#uploaded.has(id) || jobs.record(id)?.chunkCount === 0) return
     this.#uploaded.delete(id)
-    // the next start removes it where this one cannot
+    // Retried at the next startup.
     uploads.remove(id).catch(() => undefined)
   }
 
@@ -249,15 +248,12 @@ export class Orders {
     if (dataSource !== undefined && kindOf(dataSource) === 'file') this.#uploaded.add(id)
   }
 
-  /**
-   * Whose job it is. The job has their secrets, so it gets the blocks that they may use, also when an administrator
-   * starts it.
-   */
+  /** The job runs with this user's secrets, so blocks resolve for them even if an administrator starts it. */
   #userOf({ user }: Order): User {
     return this.#context.people.user(user)
   }
 
-  /** The job as the coordinator takes it, with the blocks that its user means. */
+  /** Builds the submission, with block names resolved for the order's user. */
   async #requestOf(order: Order): Promise<Submission> {
     const { catalog, rights } = this.#context
     const user = this.#userOf(order)
@@ -294,7 +290,7 @@ export class Orders {
     return this.#list.get(user, id)
   }
 
-  /** The job itself is on disk: when this is lost, or the disk is full, the next start notes it again. */
+  /** Best effort: the job itself is durable, and the next startup repeats a lost or failed write. */
   async #noteStart(order: Order): Promise<OrderedJob> {
     const { spec } = this.#context.jobs.submitted(order.id)
     const started: Order = { ...order, isStarted: true, jobBytes: memoryOf(spec) }
@@ -315,7 +311,7 @@ export class Orders {
     else await this.#context.jobs.abort(order.id)
   }
 
-  /** Whether the file of a job is still to be sent, or to be copied into the job. */
+  /** Whether the job's input file has yet to be uploaded or copied into the job. */
   wantsUpload(id: string): boolean {
     const { jobs } = this.#context
     if (jobs.has(id)) return jobs.submitted(id).spec.source.length === 0
@@ -323,7 +319,7 @@ export class Orders {
     return order !== undefined && order.isStarted !== true
   }
 
-  /** An order as it may stay on disk and in memory. Its files are many, and have no fields that its user chose. */
+  /** Seals and compacts an order for storage. Skips the file list, which is long and has no user-defined fields. */
   #kept({ files, ...order }: Order): Order {
     return { ...compacted(this.#context.places.sealedIn(order.user, order)), ...(files === undefined ? {} : { files }) }
   }
@@ -333,7 +329,7 @@ export class Orders {
     if (order.isStarted !== true) this.#list.requireRoom(order)
     await this.#context.store.batch([ORDERS.put(order.id, order)])
     if (order.isStarted === true || !this.#context.jobs.has(order.id)) return this.#list.put(order)
-    // it has begun meanwhile, as it was before
+    // The job started meanwhile, without this change.
     await this.#noteStart(this.#list.order(order.id) ?? order)
     throw hasBegun(order)
   }
@@ -352,15 +348,15 @@ export class Orders {
   }
 }
 
-/** Administrators see the jobs of others, too. */
+/** Administrators can see other users' jobs but not change them. */
 function requireOwn(user: User, order: Order): void {
   if (order.user === user.id) return
   throw new NightshiftError('NS_E_FORBIDDEN', `only ${order.user} may change job ${order.id}`, {
-    remedy: 'make a job of your own'
+    remedy: 'create a job of your own'
   })
 }
 
 const hasBegun = ({ id }: Order): NightshiftError =>
   new NightshiftError('NS_E_JOB_STATE', `job ${id} runs already, and cannot be changed any more`, {
-    remedy: 'make a new job'
+    remedy: 'create a new job'
   })

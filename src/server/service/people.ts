@@ -8,7 +8,7 @@ import type { ServiceKey } from './service-key.ts'
 import { API_KEYS, ENDED_TOKENS, USERS } from './tables.ts'
 import type { User, ApiKey } from './records.ts'
 
-/** The owner of the coordinator. Commands on its machine speak for this user. */
+/** The coordinator's owner. The local token authenticates as this user. */
 export const OWNER = 'local'
 
 const KEY_PREFIX = 'ns_'
@@ -17,14 +17,14 @@ const ID_PATTERN = /^[a-z0-9][a-z0-9._-]{0,63}$/
 
 interface PeopleContext {
   readonly store: Store
-  /** for taking rights away, where `store` spares the disk: else who keeps that full would keep them */
+  /** bypasses the disk reserve, so that a user cannot block a revocation by filling the disk */
   readonly urgentStore?: Store
   readonly key: ServiceKey
   readonly clock: Clock
   readonly random: Random
 }
 
-/** Users, their API keys, and the access tokens made from them. All are in memory; every change is on disk first. */
+/** Users, API keys and access tokens. Cached in memory; changes are written to disk first. */
 export class People {
   readonly #context: PeopleContext
   readonly #users = new Map<string, User>()
@@ -70,7 +70,7 @@ export class People {
   async addUser(user: Pick<User, 'id' | 'role'> & Partial<User>): Promise<User> {
     if (!ID_PATTERN.test(user.id))
       throw new NightshiftError('NS_E_USAGE', `"${user.id}" cannot be the id of a user`, {
-        remedy: 'use up to 64 small letters, digits, dots and hyphens'
+        remedy: 'use up to 64 lowercase letters, digits, dots and hyphens'
       })
     if (this.#users.has(user.id)) throw new NightshiftError('NS_E_USAGE', `there is a user ${user.id} already`)
     if (this.#users.size >= LIMITS.users)
@@ -81,14 +81,14 @@ export class People {
   }
 
   /**
-   * Changes what is given; `undefined` takes a field away. One change follows the other: what a user says of themselves
-   * must not undo what an administrator says of them at the same time.
-   * @param by the administrator who asks for it, whom the change before may have shut out
+   * Updates the given fields; `undefined` clears one. Changes are serialized, so that a profile update cannot
+   * overwrite an administrator's concurrent change.
+   * @param by the requesting administrator, rechecked because a queued change may have disabled them
    */
   async changeUser(id: string, change: { readonly [K in keyof User]?: User[K] | undefined }, by?: User): Promise<User> {
     return await this.#oneByOne(async () => {
       if (by !== undefined && !this.isStill(by, undefined))
-        throw new NightshiftError('NS_E_FORBIDDEN', `${by.id} is no administrator any more`)
+        throw new NightshiftError('NS_E_FORBIDDEN', `${by.id} is no longer an administrator`)
       const before = this.user(id)
       const changed = { ...before, ...change, id } as User
       if (id === OWNER && (changed.role !== 'admin' || changed.disabled === true))
@@ -114,8 +114,8 @@ export class People {
   }
 
   /**
-   * Makes a key and returns it in clear text, for the only time.
-   * @param by the key that asks for it: one that ends makes none that lasts longer
+   * Creates an API key. Its plaintext cannot be retrieved later.
+   * @param by id of the requesting key, whose expiry caps that of the new one
    */
   async createKey(
     userId: string,
@@ -126,7 +126,7 @@ export class People {
     this.user(userId)
     const expiresAt = Math.min(wantedEnd, this.#keys.get(by)?.expiresAt ?? Infinity)
     const own = this.keysOf(userId)
-    // those that have ended are kept to be seen, as long as there is room
+    // Expired and revoked keys stay listed until the quota is reached.
     const ended = own.length < LIMITS.apiKeys ? [] : own.filter(({ id }) => this.#valid(id) === undefined)
     if (own.length - ended.length >= LIMITS.apiKeys)
       throw new NightshiftError('NS_E_TOO_LARGE', `${userId} has ${LIMITS.apiKeys} keys, and more are not allowed`)
@@ -148,14 +148,14 @@ export class People {
     return { key, record }
   }
 
-  /** Ends a key of this user, or as an administrator that of another, and with it all tokens that were made from it. */
+  /** Revokes a key and all tokens issued for it. Administrators may revoke any user's key. */
   async revokeKey(user: User, id: string): Promise<ApiKey> {
     const key = this.#keys.get(id)
     if (key === undefined || (key.userId !== user.id && user.role !== 'admin'))
       throw new NightshiftError('NS_E_KEY_UNKNOWN', `there is no key ${id}`)
     const revoked: ApiKey = { ...key, revoked: true }
     const { store, urgentStore = store } = this.#context
-    // only once, as any user could take the last of the disk with it
+    // Write only once, or any user could exhaust the disk reserve by repeating the request.
     if (key.revoked !== true) await urgentStore.batch([API_KEYS.put(id, revoked)])
     this.#remember(revoked)
     return revoked
@@ -166,10 +166,10 @@ export class People {
     this.#keyIds.set(key.hash, key.id)
   }
 
-  /** Gives an access token for an API key. */
+  /** Exchanges an API key for an access token. */
   async signIn(apiKey: string): Promise<{ readonly token: string; readonly expiresInSeconds: number }> {
     const key = this.#keyOf(apiKey.trim())
-    if (key === undefined) throw unauthorized('this API key is not valid, or not any more')
+    if (key === undefined) throw unauthorized('this API key is invalid, expired or revoked')
     const now = this.#context.clock.now()
     await this.#noteLogin(key.userId, now)
     const seconds = Math.floor(Math.min(TOKEN_SECONDS, ((key.expiresAt ?? Infinity) - now) / 1000))
@@ -182,17 +182,17 @@ export class People {
     return { token, expiresInSeconds: seconds }
   }
 
-  /** One write of a user at a time: from many addresses she can sign in faster than the disk writes, and all wait. */
+  /** At most one pending write per user: sign-ins from many addresses could outpace the disk and block everyone. */
   async #noteLogin(userId: string, lastLogin: number): Promise<void> {
     if (this.#signingIn.has(userId)) return
     this.#signingIn.add(userId)
-    // who frees a full disk has to sign in first
+    // Sign-in must work on a full disk, so that someone can free space.
     await this.changeUser(userId, { lastLogin }).catch(() => undefined)
     this.#signingIn.delete(userId)
   }
 
   /**
-   * Who shows this token, or API key, and the ids of both.
+   * Resolves an access token or API key to its user, key id and token id.
    * @throws NS_E_UNAUTHORIZED
    */
   async authenticate(credential: string): Promise<{ user: User; keyId: string; tokenId: string | undefined }> {
@@ -205,20 +205,20 @@ export class People {
     throw unauthorized('the request carries no valid access token or API key')
   }
 
-  /** Ends a token before its time. */
+  /** Revokes an access token. */
   async signOut(token: string): Promise<void> {
     const found = await this.#tokenOf(token)
     if (found === undefined) return
     const { store, clock } = this.#context
     const now = clock.now()
     const old: string[] = []
-    // one user can have a few hundred thousand, and those behind the first that counts go within its hour
+    // Prune only the expired prefix: a user can have several 100,000 entries, and the rest go within an hour.
     for (const [id, end] of this.#ended) {
       if (end >= now) break
       this.#ended.delete(id)
       old.push(id)
     }
-    // first here, as the disk may be full
+    // Update memory first, since the disk may be full.
     this.#ended.set(found.id, found.endsAt)
     await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
   }
@@ -235,17 +235,17 @@ export class People {
     const key = 'apiKey' in credential ? this.#keyOf(credential.apiKey.trim()) : this.#valid(credential.keyId)
     const user = this.#users.get(key?.userId ?? '')
     if (key === undefined || user === undefined || user.disabled === true)
-      throw unauthorized('this API key is not valid, or not any more')
+      throw unauthorized('this API key is invalid, expired or revoked')
     return { user, keyId: key.id }
   }
 
-  /** Whether a user may go on with what they began: they were not shut out since, nor lost a right or their key. */
+  /** Whether the user is still enabled, with the same role and a valid key. */
   isStill({ id, role }: User, keyId: string | undefined): boolean {
     const user = this.#users.get(id)
     return user?.role === role && user.disabled !== true && (keyId === undefined || this.#valid(keyId) !== undefined)
   }
 
-  /** The same as a check, for a request that has waited: its sender can choose for how long. */
+  /** Returns a check that reauthorizes a request after a wait, whose length the client may control. */
   rightOf({ user, keyId }: { readonly user: User; readonly keyId: string | undefined }): () => void {
     return () => {
       if (!this.isStill(user, keyId)) throw rightEnded()
@@ -276,7 +276,7 @@ export class People {
 }
 
 export const rightEnded = (): NightshiftError =>
-  new NightshiftError('NS_E_UNAUTHORIZED', 'the key or the right of this request ended while it waited')
+  new NightshiftError('NS_E_UNAUTHORIZED', 'access expired or was revoked while the request was pending')
 
 const hashOf = (key: string): string => createHash('sha256').update(key).digest('hex')
 

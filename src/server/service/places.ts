@@ -20,7 +20,7 @@ interface PlacesContext {
   readonly connections: Connections
 }
 
-/** Opens the places that users name, with their own secrets and never with keys of this machine. */
+/** Opens data locations with the user's secrets, never with this machine's credentials. */
 export class Places {
   readonly #context: PlacesContext
 
@@ -33,18 +33,18 @@ export class Places {
     const { uploads, connections } = this.#context
     if (kindOf(location) === 'file') {
       const name = firstText(location.params?.['name'])
-      // a client may name it by its whole path
+      // Clients may send a full path.
       const file = [name, win32.basename(name)].find(path => pathProblem(path) === undefined) ?? 'data.bin'
       return { store: uploads.store(id, file), name: 'the upload' }
     }
     const safe = this.sealed(user, location)
     const place = placeOf(safe, await this.#loginOf(user, safe))
-    // the libraries of Google and Azure would read an answer of a member's server into memory, however long
+    // The Google and Azure SDKs would buffer an unbounded response from a member's endpoint.
     const allowsEndpoints = connections.allowsEndpoints && user === OWNER
     return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: nameOfPlace(place) }
   }
 
-  /** A location as it may be stored. Older clients put keys into it in place of the id of a secret: they are sealed. */
+  /** Prepares a location for storage by encrypting inline credentials, which older clients send. */
   sealed(user: string, location: DataLocation): DataLocation {
     if (!isRemote(location)) return location
     const { accessKey, access_key, username, secretKey, secret_key, password, ...params } = location.params ?? {}
@@ -62,7 +62,7 @@ export class Places {
     return { ...location, params: { ...params, ...(name === '' ? {} : { accessKey: name }) } }
   }
 
-  /** A job, or an order of one, with both its locations as they may be stored. */
+  /** Seals both locations of a job or order. */
   sealedIn<T extends Pick<Submission, 'dataSource' | 'dataDestination'>>(user: string, job: T): T {
     const { dataSource, dataDestination } = job
     return {
@@ -83,7 +83,7 @@ export class Places {
     try {
       return { accessKey: firstText(params['accessKey']), secretKey: key.open(sealed, `location/${user}`), params: {} }
     } catch (cause) {
-      // any user can send one, so it says nothing of damage here
+      // Any user can send a bad `sealedKey`, so this does not indicate corruption.
       throw new NightshiftError('NS_E_SECRET', 'params.sealedKey was not sealed by this coordinator for this user', {
         remedy: 'send the key itself, or the id of a secret',
         cause
@@ -92,13 +92,13 @@ export class Places {
   }
 }
 
-/** Longest address, name or key in a location, characters. Signed addresses have a few thousand. */
+/** Limit for each string in a location. Signed URLs run to a few thousand characters. */
 const MOST_CHARS = 8192
 
-/** To read the host of an address, or the name of a bucket, takes a time that grows with the square of its length. */
+/** Parsing a host or bucket name takes quadratic time. */
 function requireShortTexts({ params: { sealedKey: _, ...params } = {} }: DataLocation): void {
   if (Object.values(params).some(value => typeof value === 'string' && value.length > MOST_CHARS))
-    throw new NightshiftError('NS_E_TOO_LARGE', `a place for data has a text of more than ${MOST_CHARS} characters`, {
+    throw new NightshiftError('NS_E_TOO_LARGE', `a data location has a value of more than ${MOST_CHARS} characters`, {
       remedy: 'check its address and its names'
     })
 }

@@ -16,11 +16,11 @@ export interface User {
   /** when they last asked for an access token */
   readonly lastLogin?: number
   readonly disabled?: true
-  /** what users say of themselves: names, company, address */
+  /** self-reported: names, company, address */
   readonly profile?: Readonly<Record<string, unknown>>
 }
 
-/** A key that a program shows. Only its hash is stored; the key has 256 bits of chance, so a fast hash is enough. */
+/** Only the key's hash is stored. A fast hash suffices, since the key has 256 bits of entropy. */
 export interface ApiKey {
   readonly id: string
   readonly name: string
@@ -31,9 +31,9 @@ export interface ApiKey {
   readonly revoked?: true
 }
 
-/** ByteChips for the first user who shows its code. The code itself is not stored. */
+/** ByteChips for the first user to redeem the code, which is not stored. */
 export interface Coupon {
-  /** the beginning of the code, by which its maker knows it */
+  /** prefix of the code */
   readonly id: string
   readonly hash: string
   /** ByteChips */
@@ -42,11 +42,11 @@ export interface Coupon {
   readonly expiresAt?: number
   readonly redeemedBy?: string
   readonly redeemedAt?: number
-  /** the ledger has booked it */
+  /** credited in the ledger */
   readonly isPaid?: true
 }
 
-/** What the operator takes for a ByteChip. */
+/** The operator's price for ByteChips. */
 export interface ExchangeRate {
   /** such as USD */
   readonly currency: string
@@ -54,18 +54,18 @@ export interface ExchangeRate {
   readonly price: number
 }
 
-/** Whose a pushed block is, and who else may use it. */
+/** Owner and visibility of a pushed block. */
 export interface Ownership {
   /** the id of a user */
   readonly owner: string
   readonly isPublic: boolean
   readonly createdAt: number
   readonly updatedAt: number
-  /** of the block that this was said of; absent for one that was registered without the catalog */
+  /** the block this record applies to; absent if it was registered outside the catalog */
   readonly hash?: string
 }
 
-/** What may be told of a secret. */
+/** The fields of a secret that the API returns. */
 export interface Secret {
   /** chosen by its user */
   readonly id: string
@@ -84,14 +84,14 @@ export interface StoredSecret extends Secret {
   readonly sealedToken?: string
 }
 
-/** A browser that is signed in. Of its two secrets only hashes are kept. */
+/** A dashboard session. Its two secrets are stored as hashes. */
 export interface Session {
   /** hash of the secret in its cookie */
   readonly id: string
-  /** hash of the secret that the page keeps */
+  /** hash of the secret in the dashboard's local storage */
   readonly proof: string
   readonly userId: string
-  /** the API key it signed in with, whose end is also its own */
+  /** the API key used to sign in; the session is valid only as long as the key */
   readonly keyId?: string
   readonly endsAt: number
 }
@@ -100,37 +100,36 @@ export interface StoredTemplate extends Template {
   /** the id of its user */
   readonly owner: string
   readonly isPublic: boolean
-  /** the name of the block in whose folder it was; none where its user stored it */
+  /** name of the block it was bundled with; absent if stored directly */
   readonly cameWith?: string
-  /** says nothing while it is private */
+  /** meaningful only while public */
   readonly publicSince: number
   readonly createdAt: number
   readonly updatedAt: number
 }
 
-/** What a webhook can be told of. */
 export const WEBHOOK_EVENTS = ['job.running', 'job.stalled', 'job.completed', 'job.failed', 'job.aborted'] as const
 export type WebhookEvent = (typeof WEBHOOK_EVENTS)[number]
 
-/** An address of a user that hears of their jobs. */
+/** A URL that receives a user's job events. */
 export interface Webhook {
   readonly id: string
   readonly userId: string
   readonly url: string
   readonly events: readonly WebhookEvent[]
   readonly createdAt: number
-  /** why the last message did not arrive; absent when it did */
+  /** absent if the last delivery succeeded */
   readonly lastError?: string
 }
 
 export interface StoredWebhook extends Webhook {
-  /** what its messages are signed with, encrypted */
+  /** the signing secret, encrypted */
   readonly sealed: string
 }
 
-/** A message that has not arrived yet. */
+/** A pending webhook delivery. */
 export interface Delivery {
-  /** the same at every try, so that a receiver can tell repetitions */
+  /** stable across retries, so that receivers can deduplicate */
   readonly id: string
   readonly webhookId: string
   readonly seq: number

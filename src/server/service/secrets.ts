@@ -11,10 +11,10 @@ import type { Secret, StoredSecret } from './records.ts'
 /** Kinds of secrets; `s3` is the older name of `aws`. */
 export const SECRET_TYPES = ['aws', 's3', 'gcp', 'gcs', 'storj', 'azure', 'http', 'other'] as const
 
-/** Of one secret without its secret key: each request for one reads all of its user. */
+/** Limit per secret, excluding its secret key. Each lookup reads all of the user's secrets. */
 const MAX_BYTES = 32 * 1024
 
-/** Keys of users for places where their data is. They are encrypted on disk, and never shown again. */
+/** Users' storage credentials. They are encrypted at rest and never returned by the API. */
 export class Secrets {
   readonly #store: Store
   readonly #key: ServiceKey
@@ -58,16 +58,16 @@ export class Secrets {
   }
 
   /**
-   * Opens a secret for a job of its user.
-   * @throws NS_E_SECRET when it is not there, or has ended
+   * Decrypts a secret for its user's job.
+   * @throws NS_E_SECRET if it is missing or expired
    */
   async login(userId: string, id: string): Promise<Login> {
     return this.#open(userId, usualOf(await this.#named(userId, id), id))
   }
 
   /**
-   * The same for a web server, which is shown the key itself and may be a stranger's. None where the secret is for
-   * something else, as that of a job is for both of its places.
+   * Like `login`, for an HTTP server, which receives the raw key and may be untrusted. Returns undefined for other
+   * secret types, because a job uses one secret id for both source and destination.
    */
   async webLogin(userId: string, id: string): Promise<Login | undefined> {
     const named = await this.#named(userId, id)
@@ -76,9 +76,9 @@ export class Secrets {
   }
 
   /**
-   * The secrets that a block names, as variables of its environment: `<id>_ACCESS_KEY` and `<id>_SECRET_KEY`, or just
-   * `<id>` for the type `other`. A shell cannot read every id, so each name is there in capitals, too.
-   * @throws NS_E_SECRET when one is not there, or has ended; NS_E_TOO_LARGE
+   * A block's secrets as environment variables: `<id>_ACCESS_KEY` and `<id>_SECRET_KEY`, or `<id>` for type `other`.
+   * Each also gets an uppercase alias, since not every id is a valid shell name.
+   * @throws NS_E_SECRET if one is missing or expired; NS_E_TOO_LARGE
    */
   async variables(userId: string, ids: readonly string[]): Promise<Variables> {
     const variables: Record<string, string> = {}
@@ -104,7 +104,7 @@ export class Secrets {
     })
   }
 
-  /** Those of all types that have one of these ids. */
+  /** Secrets of any type with one of these ids. */
   async #named(userId: string, ...ids: readonly string[]): Promise<readonly StoredSecret[]> {
     const found: StoredSecret[] = []
     for await (const secret of SECRETS.values(this.#store, userId)) if (ids.includes(secret.id)) found.push(secret)
@@ -113,7 +113,7 @@ export class Secrets {
 
   #open(userId: string, { id, sealed, sealedToken, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
     if ((expiresAt ?? Infinity) <= this.#clock.now())
-      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has ended`, { remedy: 'store it again' })
+      throw new NightshiftError('NS_E_SECRET', `the secret ${id} has expired`, { remedy: 'store it again' })
     const place = [userId, secretType, id].join('/')
     const token =
       sealedToken === undefined ? undefined : { sessionToken: this.#key.open(sealedToken, `token:${place}`) }
@@ -124,7 +124,7 @@ export class Secrets {
 const isForWeb = ({ secretType }: Secret): boolean => secretType === 'http'
 const noSecret = (id: string): NightshiftError => new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
 
-/** One id may name the keys of both places of a job, and a web server's are asked for by their type. */
+/** Prefers the non-HTTP secret: source and destination may share an id, and HTTP secrets are looked up by type. */
 function usualOf(secrets: readonly StoredSecret[], id: string): StoredSecret {
   const named = secrets.filter(secret => secret.id === id)
   const secret = named.find(secret => !isForWeb(secret)) ?? named[0]

@@ -8,17 +8,17 @@ const KEY_BYTES = 32
 const NONCE_BYTES = 12
 const TAG_BYTES = 16
 
-/** What this coordinator signs access tokens and links with, and locks users' secrets away with. */
+/** The master key for signing access tokens and URLs, and for encrypting users' secrets. */
 export class ServiceKey {
   readonly #key: Buffer
-  /** a list of files has a signed link for each, and to derive the key takes longer than to sign */
+  /** cached: a file list signs one URL per file, and derivation is slower than signing */
   readonly #derived = new Map<string, Buffer>()
 
   constructor(key: Buffer) {
     this.#key = key
   }
 
-  /** A key for one purpose. It tells nothing of the others. */
+  /** Derives an independent subkey for one purpose. */
   for(purpose: string): Buffer {
     const derived =
       this.#derived.get(purpose) ?? Buffer.from(hkdfSync('sha256', this.#key, '', `nightshift/${purpose}/1`, KEY_BYTES))
@@ -26,7 +26,7 @@ export class ServiceKey {
     return derived
   }
 
-  /** A signature that only this coordinator can make, for an address. */
+  /** Computes the HMAC of a signed URL. */
   sign(text: string): string {
     return createHmac('sha256', this.for('links')).update(text).digest('base64url')
   }
@@ -37,7 +37,7 @@ export class ServiceKey {
     return expected.length === given.length && timingSafeEqual(expected, given)
   }
 
-  /** @param name what the text belongs to: it can be opened only under the same name */
+  /** @param name associated data; decryption requires the same value */
   seal(text: string, name: string): string {
     const nonce = randomBytes(NONCE_BYTES)
     const cipher = createCipheriv('aes-256-gcm', this.for('secrets'), nonce).setAAD(Buffer.from(name))
@@ -50,21 +50,22 @@ export class ServiceKey {
     const bytes = Buffer.from(sealed, 'base64')
     try {
       const nonce = bytes.subarray(0, NONCE_BYTES)
-      // else a short tag would do, which can be guessed
+      // Without `authTagLength`, a truncated, guessable tag would be accepted.
       const cipher = createDecipheriv('aes-256-gcm', this.for('secrets'), nonce, { authTagLength: TAG_BYTES })
         .setAAD(Buffer.from(name))
         .setAuthTag(bytes.subarray(NONCE_BYTES, NONCE_BYTES + TAG_BYTES))
       return Buffer.concat([cipher.update(bytes.subarray(NONCE_BYTES + TAG_BYTES)), cipher.final()]).toString('utf8')
     } catch (error) {
-      throw new NightshiftError('NS_E_DATA_CORRUPT', 'a stored secret cannot be read with the service.key of today', {
-        remedy: 'put the service.key of the backup back, or store the secret again',
-        cause: error
-      })
+      throw new NightshiftError(
+        'NS_E_DATA_CORRUPT',
+        'a stored secret cannot be decrypted with the current service.key',
+        { remedy: 'restore service.key from a backup, or store the secret again', cause: error }
+      )
     }
   }
 }
 
-/** Reads the key of a data folder, and makes one at the first start. */
+/** Loads the key from the data directory, creating it on first start. */
 export async function loadServiceKey(dataDir: string): Promise<ServiceKey> {
   const file = join(dataDir, 'service.key')
   const stored = await readFile(file).catch((error: NodeJS.ErrnoException) => {

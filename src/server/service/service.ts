@@ -25,23 +25,23 @@ export interface ServiceOptions {
   readonly store: Store
   readonly clock: Clock
   readonly random: Random
-  /** users' data may come from addresses inside the coordinator's own network */
+  /** allows data sources at private addresses (disables the SSRF guard) */
   readonly allowInnerSources: boolean
-  /** the public addresses of that network's routers, which count as inside; default: none */
+  /** public addresses of the local network's routers, treated as private; default: none */
   readonly routers?: () => readonly string[]
   readonly log: Logger
-  /** of the private network that this coordinator is in */
+  /** key of the coordinator's private network */
   readonly networkKey?: Uint8Array
 }
 
-/** What must be there before a coordinator starts, because its jobs use it. */
+/** Components that jobs depend on, opened before the coordinator starts. */
 export interface ServiceParts {
   readonly key: ServiceKey
   readonly secrets: Secrets
   readonly uploads: Uploads
   readonly places: Places
   readonly connections: Connections
-  /** the store for what may be long, or many */
+  /** store for large or numerous records; respects the disk reserve */
   readonly records: Store
   /** @throws NS_E_DISK while a write would wait for space */
   readonly requireSpace: () => Promise<void>
@@ -64,7 +64,7 @@ export async function openServiceParts({
   return { key, secrets, uploads, connections, records, places, requireSpace }
 }
 
-/** The coordinator waits when its disk is full, so people may not take the last of it. Deletions pass. */
+/** Keeps users' writes out of the disk reserve, since a full disk stalls the coordinator. Deletes always pass. */
 function sparingDisk(store: Store, reserve: DiskReserve): Store {
   return {
     get: async key => await store.get(key),
@@ -78,7 +78,7 @@ function sparingDisk(store: Store, reserve: DiskReserve): Store {
   }
 }
 
-/** Everything that people can do with a coordinator, each for their own: what the HTTP API offers. */
+/** The multi-user service layer behind the HTTP API. */
 export interface Service extends ServiceParts {
   readonly coordinator: CoordinatorAccess
   readonly commands: CommandService

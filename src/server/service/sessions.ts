@@ -19,10 +19,10 @@ interface NewSession {
   readonly endsAt: number
 }
 
-/** Longest life of a session, and of a link that was not opened, milliseconds. */
+/** Lifetimes of a session and of an unused sign-in link. */
 const SESSION_MS = 30 * 86_400_000
 const LINK_MS = 10 * 60_000
-/** Of one user: somebody who signs in again and again ends only sessions of their own. */
+/** Per user, so that repeated sign-ins evict only that user's sessions. */
 const MAX_SESSIONS = 100
 const MAX_LINKS = 10
 
@@ -33,27 +33,27 @@ interface SessionContext {
 }
 
 /**
- * Browsers that are signed in, and links that sign one in, each once. A cookie goes to every port of a machine, also to
- * the servers of its other users. So a session has a second secret, which the browser shows to its own address only.
+ * Dashboard sessions and one-time sign-in links. Cookies are sent to every port of a host, including other OS users'
+ * servers, so a session also needs a second secret that is scoped to its origin.
  */
 export class Sessions {
   readonly #context: SessionContext
   readonly #sessions = new Map<string, Session>()
   readonly #links = new Map<string, Link>()
 
-  /** Sessions that end with the process. */
+  /** Without a store, sessions last only as long as the process. */
   constructor(context: SessionContext) {
     this.#context = context
   }
 
-  /** Secure sessions last, so those of earlier starts are there again. */
+  /** Restores persisted (HTTPS) sessions. */
   static async open(context: SessionContext & { readonly store: Store }): Promise<Sessions> {
     const sessions = new Sessions(context)
     for await (const session of SESSIONS.values(context.store)) sessions.#sessions.set(session.id, session)
     return sessions
   }
 
-  /** Makes the secret of a link that signs a browser in for this user. */
+  /** Creates the code of a sign-in link. */
   link(whose: Whose): { readonly code: string; readonly endsAt: number } {
     const code = this.#secret()
     const endsAt = this.#context.clock.now() + LINK_MS
@@ -62,24 +62,26 @@ export class Sessions {
     return { code, endsAt }
   }
 
-  /** Whom a link would sign in that was not opened yet. */
+  /** The user of an unused link. */
   userOfLink(code: string): string | undefined {
     return this.#links.get(hashOf(code))?.userId
   }
 
   /**
-   * @param present who is signed in where the link was opened. Another user may have made it, to be sent what this
-   *   browser sends from then on.
-   * @throws NS_E_UNAUTHORIZED when it was opened before, or is too old; NS_E_USAGE when it is of another user: then it
-   *   can be opened again
+   * Redeems a sign-in link.
+   * @param present the user already signed in to this browser; guards against login CSRF
+   * @throws NS_E_UNAUTHORIZED if the link is used or expired; NS_E_USAGE if it is another user's, in which case it
+   * stays valid
    */
   async openLink(code: string, isSecure: boolean, present?: string): Promise<NewSession> {
     const id = hashOf(code)
     const link = this.#links.get(id)
     if (link !== undefined && present !== undefined && link.userId !== present)
-      throw new NightshiftError('NS_E_USAGE', `you are signed in as ${present}, and this link is of ${link.userId}`, {
-        remedy: 'sign out first, if you mean to change'
-      })
+      throw new NightshiftError(
+        'NS_E_USAGE',
+        `you are signed in as ${present}, and this link belongs to ${link.userId}`,
+        { remedy: 'sign out first to switch users' }
+      )
     this.#links.delete(id)
     if (link === undefined || link.endsAt <= this.#context.clock.now())
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link was opened before, or is older than ten minutes', {
@@ -90,8 +92,8 @@ export class Sessions {
   }
 
   /**
-   * @param isSecure whether the browser sees by a certificate whom it talks to. Without one it shows both secrets to
-   *   whatever listens at the port of a node that has stopped, so the session ends with the process.
+   * @param isSecure whether the browser uses HTTPS. Otherwise it would send both secrets to whatever takes over a
+   * stopped node's port, so the session is not persisted.
    */
   async begin(whose: Whose, isSecure: boolean): Promise<NewSession> {
     const { clock, store } = this.#context
@@ -101,7 +103,7 @@ export class Sessions {
     const old = [...this.#sessions.values()].filter(({ endsAt }) => endsAt <= now).map(({ id }) => id)
     old.push(...beyond(MAX_SESSIONS - 1, this.#sessions, whose))
     const kept = isSecure ? [SESSIONS.put(session.id, session)] : []
-    // first here: of hundreds that come together, each would remove all the old ones again
+    // Update memory first, or hundreds of concurrent sign-ins would each delete the same sessions.
     for (const id of old) this.#sessions.delete(id)
     this.#sessions.set(session.id, session)
     await store?.batch([...kept, ...old.map(id => SESSIONS.delete(id))])
@@ -115,7 +117,7 @@ export class Sessions {
     return timingSafeEqual(Buffer.from(session.proof), Buffer.from(hashOf(proof))) ? session : undefined
   }
 
-  /** The session of which a page keeps this secret. That alone gives no right. */
+  /** Finds a session by its proof alone, which does not authenticate a request. */
   withProof(proof: string): Session | undefined {
     const [hash, now] = [hashOf(proof), this.#context.clock.now()]
     return [...this.#sessions.values()].find(session => session.proof === hash && session.endsAt > now)
@@ -133,7 +135,7 @@ export class Sessions {
 
 const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('hex')
 
-/** The oldest ones that a user has beyond `most`. */
+/** Ids of the user's oldest entries in excess of `most`. */
 function beyond(most: number, all: ReadonlyMap<string, Whose>, { userId }: Whose): readonly string[] {
   const own = [...all].filter(([, whose]) => whose.userId === userId).map(([id]) => id)
   return own.slice(0, Math.max(0, own.length - most))

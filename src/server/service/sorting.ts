@@ -1,14 +1,13 @@
 import { NightshiftError } from '../../model/errors.ts'
 
-/** What a list can be ordered by: a value of its items for each field. */
+/** Sort key accessors, by field name. */
 export type Orderings<T> = Readonly<Record<string, (item: T) => string | number>>
 
 type Comparison<T> = (a: T, b: T) => number
 
 /**
- * The order that a client asks for, such as `name`, `-createdAt` or `state, created_at desc`; undefined when it asks
- * for none.
- * @throws NS_E_USAGE for a field that the list cannot be ordered by
+ * Parses a sort expression such as `name`, `-createdAt` or `state, created_at desc`; undefined if empty.
+ * @throws NS_E_USAGE for an unknown field
  */
 export function orderingOf<T>(wish = '', orderings: Orderings<T>): Comparison<T> | undefined {
   const wanted = wish.split(',').filter(part => part.trim() !== '')
@@ -29,7 +28,7 @@ function comparisonOf<T>(part: string, orderings: Orderings<T>): Comparison<T> {
   const valueOf = Object.entries(orderings).find(([field]) => plain(field) === plain(name))?.[1]
   if (valueOf === undefined)
     throw new NightshiftError('NS_E_USAGE', `this list cannot be ordered by "${part.trim()}"`, {
-      remedy: `name one of ${Object.keys(orderings).join(', ')}, with "desc" behind it for the largest first`
+      remedy: `name one of ${Object.keys(orderings).join(', ')}, optionally followed by "desc"`
     })
   const sign = minus === '-' || way?.toLowerCase() === 'desc' ? -1 : 1
   return (a, b) => {

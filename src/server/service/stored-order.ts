@@ -9,14 +9,14 @@ import { describeErrors } from '../../util/schema-errors.ts'
 
 export type Params = Readonly<Record<string, unknown>>
 
-/** What a user wants to have run. It can be changed until it runs; then a job with the same id exists. */
+/** A job request. It is editable until started; from then on a job with the same id exists. */
 export interface Order {
   readonly id: string
   readonly user: string
   readonly createdAt: number
   readonly name: string
   readonly description: string
-  /** empty when its blocks were named one by one */
+  /** empty if no template was used */
   readonly templateId: string
   readonly app: string
   readonly partitioner: string
@@ -24,13 +24,13 @@ export interface Order {
   readonly params: { readonly partitioner: Params; readonly app: Params; readonly assembler: Params }
   readonly dataSource?: DataLocation
   readonly dataDestination?: DataLocation
-  /** content that was uploaded before, as input */
+  /** previously uploaded input */
   readonly files?: readonly FileRef[]
-  /** limits and wishes; those that the model does not know are ignored */
+  /** job settings; unknown ones are ignored */
   readonly config: Params
-  /** its job was started; when there is no job now, it was removed */
+  /** if set and no job exists, the job was removed */
   readonly isStarted?: true
-  /** what its job has in memory besides */
+  /** additional memory used by its job */
   readonly jobBytes?: number
 }
 
@@ -43,11 +43,11 @@ export type OrderChange = {
 export interface OrderedJob {
   readonly order: Order
   readonly job?: JobView
-  /** when the job came into each of its states, as far as that is known */
+  /** when the job entered each state, where known */
   readonly entered?: ReturnType<JobAccess['entered']>
 }
 
-/** Published examples name the temporary bucket as a source, too: the job would run without any input. */
+/** Rejects the temporary bucket as a source. ByteNite's examples use it so, but the job would have no input. */
 export function requireSource({ dataSource }: Pick<OrderChange, 'dataSource'>): void {
   if (dataSource !== undefined && kindOf(dataSource) === 'bucket')
     throw new NightshiftError('NS_E_CONFIG', 'the temporary bucket takes results, and has no input for a job', {
@@ -55,7 +55,7 @@ export function requireSource({ dataSource }: Pick<OrderChange, 'dataSource'>): 
     })
 }
 
-/** What a template says of a job. It may have fields of any other name, and an order has some that it must not set. */
+/** Picks the fields a template may set. Templates can carry arbitrary keys, which must not reach the order. */
 export function partsOf(template: Template): OrderChange {
   const { description, app, partitioner, assembler, dataSource, dataDestination } = template
   return {
@@ -68,12 +68,12 @@ export function partsOf(template: Template): OrderChange {
   }
 }
 
-/** Parameters of the same block replace each other. */
+/** Replaces parameters per block. */
 export function merged(base: Order['params'] | undefined, change: OrderChange['params'] = {}): Order['params'] {
   return { partitioner: {}, app: {}, assembler: {}, ...base, ...change }
 }
 
-/** The order of a job that did not begin as one. */
+/** Synthesizes an order for a job submitted without one. */
 export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAccess['submitted']>): Order {
   const { name, description, app, partitioner, assembler, params, dataSource, dataDestination, config } = spec
   const tagOf = ({ manifest }: Block): string => `${manifest.name}@${manifest.version}`
@@ -105,7 +105,7 @@ export function orderOfCommands({ id, user, createdAt, name, app, partitioner, a
 const checkRequest = schemaCheck(SubmissionSchema)
 const CONFIG_KEYS = Object.keys(SubmissionSchema.properties.config.properties)
 
-/** The job as the coordinator takes it. Throws NS_E_CONFIG naming every field that is wrong. */
+/** Converts an order to a submission. Throws NS_E_CONFIG listing every invalid field. */
 export function submissionOf(order: Order): Submission {
   const { name, description, app, partitioner, assembler, params, files = [], dataSource, dataDestination } = order
   const request = {

@@ -12,14 +12,13 @@ import type { Places } from './places.ts'
 import { TEMPLATES } from './tables.ts'
 import type { StoredTemplate } from './records.ts'
 
-/** What lists of templates can be ordered by. */
 export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {
   id: template => template.id,
   createdAt: template => template.createdAt,
   updatedAt: template => template.updatedAt
 }
 
-/** Of one user. All templates are in memory. */
+/** Per-user quotas; all templates are held in memory. */
 const MAX_TEMPLATES = LIMITS.templates
 const MAX_BYTES = 16 * 1024 * 1024
 
@@ -28,7 +27,7 @@ export class Templates {
   readonly #store: Store
   readonly #clock: Clock
   readonly #places: Pick<Places, 'sealedIn'>
-  /** read once: after each change, a request would have its own copy of those of all users in memory */
+  /** loaded once, so that requests do not each hold a copy of all users' templates */
   #stored: Promise<Map<string, StoredTemplate>> | undefined
 
   constructor(store: Store, clock: Clock, places: Pick<Places, 'sealedIn'>) {
@@ -43,7 +42,7 @@ export class Templates {
    */
   async set(userId: string, raw: JsonObject, cameWith?: string): Promise<StoredTemplate> {
     const { isPublic, owner: _, userName: __, createdAt: ___, updatedAt: ____, cameWith: _____, ...rest } = raw
-    // clients send null for what a template lacks
+    // Clients send null for unset fields.
     const filled = Object.fromEntries(Object.entries(rest).filter(([, value]) => value !== null))
     const template = this.#places.sealedIn(userId, normaliseTemplate(filled, 'the template'))
     const [all, key] = [await this.#byKey(), keyOf(userId, template.id)]
@@ -71,8 +70,8 @@ export class Templates {
   }
 
   /**
-   * Stores the template in the folder of a block, unless its id means one that did not come with that block. A stranger
-   * may have chosen the id, to have their app run on the data of a private job, and on their machines.
+   * Stores the template bundled with a block, unless it would shadow one from elsewhere. A malicious author could pick
+   * the id to run their app, on their machines, with a private job's data.
    * @returns whether it was stored
    */
   async setOfBlock(userId: string, template: Template, block: string): Promise<boolean> {
@@ -82,7 +81,7 @@ export class Templates {
     return true
   }
 
-  /** Those of all users. */
+  /** All users' templates. */
   async all(): Promise<readonly StoredTemplate[]> {
     return [...(await this.#byKey())].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, template]) => template)
   }
@@ -95,11 +94,11 @@ export class Templates {
   }
 
   /**
-   * The template that each id means for a user, in this order: their own, a public one of the coordinator's owner, the
-   * one that is public longest. So no member can have theirs shown in place of one that a job would get.
+   * The templates visible to a user, one per id. Precedence: their own, the owner's public one, then the one that has
+   * been public longest, so that no member can shadow an existing template.
    *
-   * What other members say of where data is, and of money, stays out: it could send results and secrets of this user
-   * elsewhere, and spend more than they mean to. Keys in a template are for jobs of its own user.
+   * Other members' data locations and payment settings are stripped, since they could exfiltrate results and secrets
+   * or overspend. Credentials are kept only for the template's own user.
    */
   async list(userId: string): Promise<readonly StoredTemplate[]> {
     const all = await this.all()
@@ -115,7 +114,7 @@ export class Templates {
     return [...meant.values()]
   }
 
-  /** @throws NS_E_TEMPLATE_INVALID when the id means none for this user */
+  /** @throws NS_E_TEMPLATE_INVALID if the user sees no template with this id */
   async get(userId: string, id: string): Promise<StoredTemplate> {
     const found = (await this.list(userId)).find(template => template.id === id)
     if (found !== undefined) return found
@@ -144,7 +143,7 @@ function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): 
   }
 }
 
-/** Without fields that its user made up: each copy would take room for all numbers below a name like "3000". */
+/** Also drops custom fields: a numeric key like "3000" makes each copy allocate that many elements. */
 function harmless(template: StoredTemplate): StoredTemplate {
   const { id, description, app, partitioner, assembler, params, config } = template
   const { owner, isPublic, publicSince, createdAt, updatedAt } = template
@@ -154,7 +153,7 @@ function harmless(template: StoredTemplate): StoredTemplate {
   }
 }
 
-/** As the database gives it back, which has no halves of characters. */
+/** Matches the key as read back from the database, which replaces lone surrogates. */
 const keyOf = (userId: string, id: string): string => `${userId}/${id}`.toWellFormed()
 
 async function templatesIn(store: Store): Promise<Map<string, StoredTemplate>> {

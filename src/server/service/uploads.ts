@@ -11,11 +11,11 @@ import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { whileOwn } from '../../fs/same-owners.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
-/** Files that users upload for jobs that have not started yet. An upload that broke off goes on where it stopped. */
+/** Resumable uploads of input files for drafts. */
 export class Uploads {
   readonly #dir: () => string
   readonly #reserve: DiskReserve
-  /** by id: a file that is made after its removal would be that of the next job with this id, which users choose */
+  /** per job id: a file created after its removal would leak into the next job with that client-chosen id */
   readonly #turns = new Limiter(1)
 
   constructor(dir: string) {
@@ -23,16 +23,16 @@ export class Uploads {
     this.#reserve = new DiskReserve(dir)
   }
 
-  /** How many bytes of a job's file are here. */
+  /** Bytes received so far. */
   async size(jobId: string): Promise<number> {
     return (await stat(this.#file(jobId)).catch(() => undefined))?.size ?? 0
   }
 
   /**
-   * Adds to a job's file.
-   * @param from where `data` belongs: 0 begins the file again, its present size goes on
-   * @returns the size of the file now
-   * @throws NS_E_USAGE when the file here ends elsewhere
+   * Writes to a job's upload.
+   * @param from offset of `data`: 0 to restart, or the current size to resume
+   * @returns the new size
+   * @throws NS_E_USAGE for any other offset
    */
   async write(jobId: string, from: number, data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<number> {
     const file = await this.#inTurn(jobId, async () => await this.#open(jobId, from))
@@ -54,8 +54,8 @@ export class Uploads {
   async #open(jobId: string, from: number): Promise<FileHandle> {
     const size = await this.size(jobId)
     if (from !== 0 && from !== size)
-      throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot go on at ${from}`, {
-        remedy: `go on at byte ${size}`
+      throw new NightshiftError('NS_E_USAGE', `the upload has ${size} bytes so far, so it cannot resume at ${from}`, {
+        remedy: `resume at byte ${size}`
       })
     await mkdir(this.#dir(), { recursive: true, mode: 0o700 })
     return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
@@ -65,7 +65,7 @@ export class Uploads {
     return await this.#turns.run(jobId, work)
   }
 
-  /** A job's file as a place to read its input from. */
+  /** Exposes the upload as a read-only data source. */
   store(jobId: string, name: string): RemoteStore {
     return {
       list: async () => {
@@ -75,7 +75,7 @@ export class Uploads {
         ]
       },
       write: async () => {
-        throw new NightshiftError('NS_E_CONFIG', 'an upload is no destination', { remedy: 'use a bucket' })
+        throw new NightshiftError('NS_E_CONFIG', 'an upload cannot be a destination', { remedy: 'use a bucket' })
       }
     }
   }
@@ -91,7 +91,7 @@ export class Uploads {
   }
 
   #file(jobId: string): string {
-    if (!JOB_ID_PATTERN.test(jobId)) throw new NightshiftError('NS_E_JOB_UNKNOWN', 'this is no id of a job')
+    if (!JOB_ID_PATTERN.test(jobId)) throw new NightshiftError('NS_E_JOB_UNKNOWN', 'invalid job id')
     return join(this.#dir(), jobId)
   }
 }

@@ -15,14 +15,14 @@ import type { ServiceKey } from './service-key.ts'
 import { DELIVERIES, TOLD_STATES, WEBHOOKS } from './tables.ts'
 import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
 
-/** Messages that wait for one webhook, and their characters: a user can make the error of a job long. */
+/** Queue limits per webhook. Size is limited too, since a user can make a job's error long. */
 const MAX_WAITING = 1000
 const MAX_WAITING_CHARS = 2 * 1024 * 1024
 const ANSWER_MS = 15_000
-/** A message that did not arrive for so long is given up, milliseconds. */
+/** A delivery is dropped after failing for this long. */
 const PATIENCE_MS = 3 * 86_400_000
 const RETRY = { firstMs: 5_000, mostMs: 6 * 3_600_000 }
-/** Messages on their way at a time, for each user: slow addresses of one do not hold up the others. */
+/** Per user, so that one user's slow endpoints do not delay others. */
 const AT_ONCE = 4
 
 interface WebhooksContext {
@@ -37,8 +37,8 @@ interface WebhooksContext {
 }
 
 /**
- * Tells users' programs when their jobs change, signed as the "Standard Webhooks" specification says. A message is on
- * disk before it is sent, and stays there until its receiver has answered 2xx.
+ * Delivers job events, signed according to the Standard Webhooks specification. Each is persisted before it is sent,
+ * and retried until the receiver responds with 2xx.
  */
 export class Webhooks {
   readonly #context: WebhooksContext
@@ -46,7 +46,7 @@ export class Webhooks {
   readonly #waiting = new Map<string, Delivery>()
   readonly #told = new Map<string, string>()
   readonly #ended = new AbortController()
-  /** how many messages of each user are on their way */
+  /** in-flight deliveries, by user */
   readonly #underWay = new Map<string, number>()
   readonly #sending = new Map<string, Promise<void>>()
   #seq = 0
@@ -74,7 +74,7 @@ export class Webhooks {
     webhooks.#watching = webhooks
       .#watch()
       .catch((err: unknown) =>
-        context.log.error({ err }, 'webhooks are told of no more jobs until the coordinator starts again')
+        context.log.error({ err }, 'webhook notifications stopped until the coordinator restarts')
       )
     webhooks.#sendDue()
     return webhooks
@@ -98,7 +98,7 @@ export class Webhooks {
   ): Promise<{ readonly webhook: Webhook; readonly secret: string }> {
     const { random, clock, key } = this.#context
     if (!/^https?:\/\//i.test(url) || !URL.canParse(url) || new URL(url).username !== '')
-      throw new NightshiftError('NS_E_USAGE', 'this is no address that can be told of jobs', {
+      throw new NightshiftError('NS_E_USAGE', 'invalid webhook URL', {
         remedy: 'write https://HOST/PATH, without a user name or password'
       })
     if (this.list(userId).length >= LIMITS.webhooks)
@@ -110,19 +110,19 @@ export class Webhooks {
     return { webhook: shown(hook), secret }
   }
 
-  /** Removes a webhook, with what it was not told yet. */
+  /** Removes a webhook and its pending deliveries. */
   async remove(userId: string, id: string): Promise<void> {
     this.#find(userId, id)
     const left = this.#waitingFor(id)
-    // first here: what is on its way must not bring it back
+    // Update memory first, so that an in-flight delivery cannot resurrect it.
     this.#hooks.delete(id)
     for (const delivery of left) this.#waiting.delete(delivery.id)
     await this.#context.store.batch([WEBHOOKS.delete(id), ...left.map(({ seq }) => DELIVERIES.delete([id, seq]))])
   }
 
   /**
-   * Sends a message at once to see whether it arrives.
-   * @throws NS_E_OUTPUT_UNWRITABLE with the reason when it does not
+   * Sends a test event immediately.
+   * @throws NS_E_OUTPUT_UNWRITABLE if delivery fails
    */
   async test(userId: string, id: string): Promise<void> {
     const hook = this.#find(userId, id)
@@ -130,7 +130,7 @@ export class Webhooks {
     const { error } = await this.#post(hook, this.#deliveryOf(hook, body))
     await this.#noteEnd(hook, error)
     if (error !== undefined)
-      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be told: ${error}`, {
+      throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be notified: ${error}`, {
         remedy: 'check the address, and that its server answers 2xx'
       })
   }
@@ -143,14 +143,14 @@ export class Webhooks {
     })
   }
 
-  /** Notes what happens to jobs, first what happened while the coordinator was not there. */
+  /** Catches up on changes missed across a restart, then follows job changes. */
   async #watch(): Promise<void> {
     const { jobs } = this.#context
     const { signal } = this.#ended
     const note = async (id: string): Promise<void> =>
       await this.#noteChange(id).catch((err: unknown) => {
-        // the disk may be full; those of other jobs may find room
-        if (!signal.aborted) this.#context.log.error({ err, job: id }, 'webhooks could not be told of a job')
+        // The disk may be full; other jobs' events may still fit.
+        if (!signal.aborted) this.#context.log.error({ err, job: id }, 'failed to queue webhook deliveries')
       })
     for (const id of [...jobs.ids(), ...(this.#context.commands?.ids() ?? [])]) await note(id)
     for await (const id of jobs.changedJobs(signal)) await note(id)
@@ -160,7 +160,7 @@ export class Webhooks {
     const { jobs, commands, store } = this.#context
     const commandJob = commands?.has(id) === true ? commands.get(id) : undefined
     const exists = commandJob !== undefined || jobs.has(id)
-    // a user can make and remove jobs without end
+    // Otherwise the map would grow without bound.
     if (!exists) this.#told.delete(id)
     if (this.#hooks.size === 0 || !exists) return
     const { user, createdAt } = commandJob ?? jobs.submitted(id)
@@ -171,7 +171,7 @@ export class Webhooks {
     const job = commandJob ?? jobs.get(id)
     const body = JSON.stringify({ type: event, timestamp: this.#timestamp(), data: dataOf(job) })
     const deliveries = hooks
-      // a job that ended before anybody asked is no news
+      // Skip jobs that ended before the webhook was created.
       .filter(
         hook => hook.events.includes(event) && (told !== undefined || (job.endedAt ?? createdAt) >= hook.createdAt)
       )
@@ -186,7 +186,7 @@ export class Webhooks {
     if (deliveries.length > 0) this.#sendDue()
   }
 
-  /** Sends messages whose time has come, and sleeps until the next one. */
+  /** Sends due deliveries and sets a timer for the next. */
   #sendDue(): void {
     clearTimeout(this.#timer)
     if (this.#ended.signal.aborted) return
@@ -200,7 +200,7 @@ export class Webhooks {
     if (next < Infinity) this.#timer = setTimeout(() => this.#sendDue(), next - now).unref()
   }
 
-  /** A message whose user has no turn free waits in no line: there it would outlast its webhook, and all limits. */
+  /** Skips rather than queues when the user is at the limit: a queue entry would outlive its webhook and quotas. */
   #sendInTurn(delivery: Delivery): void {
     const userId = this.#hooks.get(delivery.webhookId)?.userId ?? ''
     const count = (): number => this.#underWay.get(userId) ?? 0
@@ -208,7 +208,7 @@ export class Webhooks {
     this.#underWay.set(userId, count() + 1)
     const sending = this.#deliver(delivery)
       .catch((err: unknown) =>
-        this.#context.log.error({ err, webhook: delivery.webhookId }, 'a message could not be kept')
+        this.#context.log.error({ err, webhook: delivery.webhookId }, 'failed to store a webhook delivery')
       )
       .finally(() => {
         this.#underWay.set(userId, count() - 1)
@@ -222,11 +222,11 @@ export class Webhooks {
     const { store, clock } = this.#context
     const hook = this.#hooks.get(delivery.webhookId)
     const { error, waitMs = 0 } = hook === undefined ? {} : await this.#post(hook, delivery)
-    // a node that ends keeps what is on disk as it is
+    // At shutdown, leave the stored delivery unchanged.
     if (error !== undefined && this.#ended.signal.aborted) return
     const now = clock.now()
     const place = [delivery.webhookId, delivery.seq] as const
-    // a message may have been made while its webhook was removed: it would be due again at once, for good
+    // A delivery created during its webhook's removal would otherwise retry in a busy loop.
     const isRemoved = !this.#hooks.has(delivery.webhookId)
     if (error === undefined || isRemoved || now - delivery.madeAt > PATIENCE_MS) {
       await store.batch([DELIVERIES.delete(place)])
@@ -235,7 +235,7 @@ export class Webhooks {
       const failures = delivery.failures + 1
       const delay = Math.max(Math.min(waitMs, PATIENCE_MS), backoff(RETRY, failures, Math.random()))
       const later = { ...delivery, failures, nextAt: now + delay }
-      // first here: where the disk is full it waits all the same, behind those that were not tried yet
+      // Update memory first, so that it backs off behind untried deliveries even if the disk is full.
       this.#waiting.delete(later.id)
       this.#waiting.set(later.id, later)
       await store.batch([DELIVERIES.put(place, later)])
@@ -243,7 +243,7 @@ export class Webhooks {
     if (hook !== undefined) await this.#noteEnd(hook, error)
   }
 
-  /** Returns why the message did not arrive, and how long its server asks to wait. */
+  /** On failure, returns the error and the server's Retry-After delay. */
   async #post(hook: StoredWebhook, { id, body }: Delivery): Promise<{ error?: string; waitMs?: number }> {
     const { key, connections, clock } = this.#context
     try {

@@ -19,7 +19,7 @@ type Step = (typeof CHUNK_STEPS)[number]
 export const STEP_LABELS: Readonly<Record<Step, readonly [word: string, tone: Tone]>> = {
   waiting: ['Waiting', 'quiet'],
   running: ['Running', 'waiting'],
-  checking: ['Being checked', 'busy'],
+  checking: ['Verifying', 'busy'],
   done: ['Done', 'good'],
   failed: ['Failed', 'bad']
 }
@@ -35,7 +35,7 @@ interface ChunkDrawerProps {
   readonly onClose: () => void
 }
 
-/** One chunk: who ran it, what it said, and what came of it. */
+/** A chunk's attempts, log and result. */
 export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
   return (
     <Drawer
@@ -91,7 +91,7 @@ function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
           )}
           {commandOfJob(job) === undefined && (
             <Command
-              label="To run the app in the folder DIR on this chunk"
+              label="Run the app in DIR locally on this chunk"
               text={`nightshift app test DIR --chunk ${shortId(job.id)}/${chunk}`}
             />
           )}

@@ -9,7 +9,7 @@ import { Facts, Section } from '../../parts/shell.tsx'
 import { Answer, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../words.ts'
 
-/** What the job was made of, how it was checked, and where its time and money went. */
+/** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {
   const { run } = job
   const destination = job.dataDestination
@@ -19,19 +19,19 @@ export function JobDetails({ job }: { job: ListedJob }) {
         facts={{
           Id: <code>{job.id}</code>,
           App: run?.app ?? job.appId,
-          Made: moment(job.createdAt ?? 0),
+          Created: moment(job.createdAt ?? 0),
           ...(run === null
             ? {}
             : {
-                'Cut with': run.partitioner,
-                'Joined with': run.assembler,
-                'Sure to':
+                Partitioner: run.partitioner,
+                Assembler: run.assembler,
+                Confidence:
                   `${run.verification.confidence} %` +
                   (run.verification.achieved === undefined ? '' : `, reached ${short(run.verification.achieved)} %`),
                 Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),
-          ...(destination === null ? {} : { 'Sent to': destination.dataSourceDescriptor }),
+          ...(destination === null ? {} : { Destination: destination.dataSourceDescriptor }),
           ...(run?.receipt === undefined
             ? {}
             : {
@@ -45,7 +45,7 @@ export function JobDetails({ job }: { job: ListedJob }) {
                       void saveAnswer(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
                     }
                   >
-                    Save the signed record
+                    Download signed receipt
                   </Anchor>
                 )
               })
@@ -61,14 +61,14 @@ export function JobDetails({ job }: { job: ListedJob }) {
   )
 }
 
-/** What was set, a line for each parameter. */
+/** One line per explicitly set parameter. */
 function paramsOf({ params }: ListedJob): string {
   const lines = Object.entries(params).flatMap(([of, values]) =>
     typeof values === 'object'
       ? Object.entries(values).map(([key, value]) => `${of}.${key} = ${JSON.stringify(value)}`)
       : []
   )
-  return lines.length === 0 ? 'All as they are by default.' : lines.join('\n')
+  return lines.length === 0 ? 'All defaults.' : lines.join('\n')
 }
 
 const sum = (counts: Readonly<Record<string, number>>): number =>
@@ -84,7 +84,7 @@ function Explained({ job }: { job: ListedJob }) {
       {({ awarded, refused, costs }) => (
         <>
           {costs.workers.length > 0 && (
-            <Section title="Who did what">
+            <Section title="Work by machine">
               <Rows
                 label="Machines"
                 rows={costs.workers}
@@ -92,36 +92,36 @@ function Explained({ job }: { job: ListedJob }) {
                 columns={[
                   MACHINE_COLUMN,
                   { title: 'Runs', isNumber: true, show: ({ executions }) => count(executions) },
-                  { title: 'Worked', isNumber: true, show: ({ runMs }) => duration(runMs) },
-                  { title: 'Came to nothing', isNumber: true, isExtra: true, show: ({ lost }) => count(sum(lost)) },
-                  { title: 'Worth', isNumber: true, show: ({ paid }) => byc(paid) }
+                  { title: 'Run time', isNumber: true, show: ({ runMs }) => duration(runMs) },
+                  { title: 'Lost', isNumber: true, isExtra: true, show: ({ lost }) => count(sum(lost)) },
+                  { title: 'Value', isNumber: true, show: ({ paid }) => byc(paid) }
                 ]}
               />
             </Section>
           )}
           {awarded.length > 0 && (
-            <Section title="Machines that work on it">
+            <Section title="Assigned machines">
               <Rows
-                label="Machines that work on it"
+                label="Assigned machines"
                 rows={awarded}
                 idOf={({ worker }) => worker}
                 columns={[
                   MACHINE_COLUMN,
-                  { title: 'Time a chunk', isNumber: true, show: ({ expectedMs }) => duration(expectedMs) },
-                  { title: 'Price a chunk', isNumber: true, show: ({ price }) => byc(price) }
+                  { title: 'Time per chunk', isNumber: true, show: ({ expectedMs }) => duration(expectedMs) },
+                  { title: 'Price per chunk', isNumber: true, show: ({ price }) => byc(price) }
                 ]}
               />
             </Section>
           )}
           {refused.some(({ reasons }) => reasons.length > 0) && (
-            <Section title="Machines that do not">
+            <Section title="Excluded machines">
               <Rows
-                label="Machines that do not"
+                label="Excluded machines"
                 rows={refused}
                 idOf={({ worker }) => worker}
                 columns={[
                   { ...MACHINE_COLUMN, width: '35%' },
-                  { title: 'Why', show: ({ reasons }) => reasons.map(({ text }) => sentence(text)).join(' ') }
+                  { title: 'Reason', show: ({ reasons }) => reasons.map(({ text }) => sentence(text)).join(' ') }
                 ]}
               />
             </Section>

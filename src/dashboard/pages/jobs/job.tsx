@@ -94,7 +94,7 @@ function JobView({ job }: { job: ListedJob }) {
         }
         commands={{
           'This job': `nightshift job describe ${id}`,
-          'Why it is where it is': `nightshift job explain ${id}`,
+          'Explain its state': `nightshift job explain ${id}`,
           'Its results': `nightshift job get ${id}`,
           'Its log': `nightshift job logs ${id} -f`
         }}
@@ -111,11 +111,11 @@ function JobView({ job }: { job: ListedJob }) {
                 {count(run.chunks.done)}
               </Figure>
               {hasEnded(job) ? (
-                <Figure name="Took">{duration(job.duration * 1000)}</Figure>
+                <Figure name="Duration">{duration(job.duration * 1000)}</Figure>
               ) : (
                 <Figure name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</Figure>
               )}
-              {!hasEnded(job) && <Figure name={`${noun}s a second`}>{short(run.rate)}</Figure>}
+              {!hasEnded(job) && <Figure name={`${noun}s per second`}>{short(run.rate)}</Figure>}
               <Figure name="Cost">{byc(run.cost)}</Figure>
               {Number(run.ownWork) > 0 && <Figure name="Own machines">{byc(run.ownWork)}</Figure>}
             </div>
@@ -128,12 +128,12 @@ function JobView({ job }: { job: ListedJob }) {
   )
 }
 
-/** Why a job waits, or failed, and what to do. */
+/** Explains why a job is waiting or has failed, with the remedy. */
 function Why({ job }: { job: ListedJob }) {
   const { run } = job
   if (run === null)
     return (
-      <Notice tone="quiet" title="This job was made, but not started">
+      <Notice tone="quiet" title="This job is a draft">
         Start it when you are ready.
       </Notice>
     )
@@ -141,15 +141,15 @@ function Why({ job }: { job: ListedJob }) {
   return (
     <>
       {reason !== undefined && (
-        <Notice tone="waiting" title="It waits">
-          {sentence(reason.text)} It goes on by itself as soon as that has changed.
+        <Notice tone="waiting" title="Waiting">
+          {sentence(reason.text)} The job resumes automatically once this is resolved.
         </Notice>
       )}
       {error !== undefined && state !== 'CANCELLED' && (
         <Notice tone="bad" title={sentence(error.message)}>
           {chunks.failed > 0 && run.isCommandJob !== true
             ? 'Open a failed chunk below to see what it printed. ' +
-              'Then mend the app or the command, and retry: what succeeded is kept.'
+              'Then fix the app or command and retry. Completed chunks are kept.'
             : error.remedy !== undefined && sentence(error.remedy)}
         </Notice>
       )}
@@ -168,7 +168,7 @@ function Actions({ job }: { job: ListedJob }) {
   return (
     <>
       {job.run === null && (
-        <Button leftSection={<Play size={16} />} onClick={() => void act('POST', `${path}/run`, 'The job starts')}>
+        <Button leftSection={<Play size={16} />} onClick={() => void act('POST', `${path}/run`, 'Job started')}>
           Start
         </Button>
       )}
@@ -190,7 +190,7 @@ function Actions({ job }: { job: ListedJob }) {
             </Button>
           </Menu.Target>
           <Menu.Dropdown>
-            <Menu.Item onClick={() => go(`/new?like=${job.id}`)}>Another one like this</Menu.Item>
+            <Menu.Item onClick={() => go(`/new?like=${job.id}`)}>Duplicate</Menu.Item>
             <Menu.Item
               color="red"
               leftSection={<Trash2 size={15} />}

@@ -22,10 +22,10 @@ const KINDS: Readonly<Record<string, (job: ListedJob) => boolean>> = {
   Drafts: job => job.run === null
 }
 
-/** Most jobs that the list shows; the search finds older ones. */
+/** Older jobs are reachable through search. */
 const MOST = 1000
 
-/** Jobs with this text in their name, app or id; without a text the newest. */
+/** Jobs whose name, app or id contains `text`; the newest jobs if it is empty. */
 function useJobs(text: string): UseQueryResult<JobListAnswer> {
   const newest = useAnswer<JobListAnswer>(`/v1/computing/jobs?brief=true&limit=${MOST}`)
   const isWhole = text === '' || (newest.data?.pagination.total ?? 0) <= MOST
@@ -33,7 +33,7 @@ function useJobs(text: string): UseQueryResult<JobListAnswer> {
   return isWhole || found.isPending ? newest : found
 }
 
-/** Jobs that a filter of the API lets through. */
+/** Jobs that match a server-side filter. */
 export const useFoundJobs = (filter: object | undefined): UseQueryResult<JobListAnswer> =>
   useQuery({
     queryKey: ['/v1/computing/jobs/filter', filter],
@@ -61,23 +61,23 @@ const COLUMNS: readonly Column<ListedJob>[] = [
   { title: 'State', show: job => <JobStateBadge job={job} />, width: 120 },
   { title: 'Chunks', show: ({ run }) => chunksOf(run), isNumber: true, isExtra: true },
   { title: 'Started', show: job => since(job.startedAt ?? job.createdAt), isNumber: true, isExtra: true },
-  { title: 'Took', show: job => (job.run === null ? '' : duration(job.duration * 1000)), isNumber: true },
+  { title: 'Duration', show: job => (job.run === null ? '' : duration(job.duration * 1000)), isNumber: true },
   { title: 'Cost in BYC', show: job => (job.run === null ? '' : chips(job.run.cost)), isNumber: true, isExtra: true }
 ]
 
-/** `25`, or `9 of 25` as long as some are missing. */
+/** `25`, or `9 of 25` while incomplete. */
 function chunksOf(run: JobView | null): string {
   const { done, total } = run?.chunks ?? { done: 0, total: 0 }
   return total === 0 ? '' : done === total ? count(total) : `${count(done)} of ${count(total)}`
 }
 
-/** What a table says of jobs. Who made them is said to those who see other people's. */
+/** Columns of a job table. Administrators also see each job's user. */
 export function useJobColumns(): readonly Column<ListedJob>[] {
   const { isAdmin } = useMe()
   const { data: people } = useAnswer<{ users: readonly UserView[] }>(isAdmin ? '/v1/auth/users' : undefined)
   const names = new Map(people?.users.map(({ id, displayName }) => [id, id === 'local' ? 'You' : displayName]))
   const who: Column<ListedJob> = {
-    title: 'Who',
+    title: 'User',
     show: ({ templateInfo: { owner } }) => (
       <Text size="sm" maw={120} truncate title={names.get(owner)}>
         {names.get(owner) ?? owner}
@@ -97,10 +97,7 @@ export function JobsPage() {
   const columns = useJobColumns()
   return (
     <>
-      <PageHead
-        title="Jobs"
-        commands={{ 'All jobs': 'nightshift job list', 'One of them': 'nightshift job describe ID' }}
-      >
+      <PageHead title="Jobs" commands={{ 'All jobs': 'nightshift job list', 'One job': 'nightshift job describe ID' }}>
         <Button component={Link} href="/new" leftSection={<Plus size={16} />}>
           New job
         </Button>
@@ -116,7 +113,7 @@ export function JobsPage() {
             if (jobs.length === 0)
               return (
                 <Empty icon={<ListChecks />} title="No jobs yet">
-                  A job is an app with data. <Link href="/new">Make the first one</Link>, or run the sample on the{' '}
+                  A job is an app with data. <Link href="/new">Create one</Link>, or run the sample on the{' '}
                   <Link href="/">home page</Link>.
                 </Empty>
               )
@@ -141,7 +138,7 @@ export function JobsPage() {
                   />
                 </Group>
                 {found.length === 0 ? (
-                  <Empty title="Nothing fits">No job has this state and this text.</Empty>
+                  <Empty title="No matching jobs">Try another state or search text.</Empty>
                 ) : (
                   <Rows
                     label="Jobs"

@@ -10,14 +10,14 @@ import { count, hasEnded, shortId } from '../../words.ts'
 import { logText } from './log-text.ts'
 import { taskNoun } from './profile.ts'
 
-/** Newest lines that are shown; the download has all. */
+/** Only the newest lines are shown; the download is complete. */
 const MOST_LINES = 2000
 
 export function JobLog({ job }: { job: ListedJob }) {
   return <LogOf job={job} hasSearch />
 }
 
-/** What apps print, as it comes. */
+/** The live log of a job or chunk. */
 export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk?: number; hasSearch?: boolean }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
@@ -34,7 +34,7 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk
   }, [job.id, chunk, follow])
   const shown = wanted === '' ? log : log.filter(({ text }) => text.toLowerCase().includes(wanted.toLowerCase()))
   useEffect(() => {
-    // new lines are followed, unless the reader has scrolled up
+    // Follow new lines unless the user has scrolled up.
     const { current } = box
     if (current !== null && current.scrollHeight - current.scrollTop - current.clientHeight < 80)
       current.scrollTop = current.scrollHeight
@@ -60,7 +60,7 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk
       )}
       {shown.length === 0 ? (
         <Quiet>
-          {log.length > 0 ? 'No line has this text.' : follow ? 'Nothing was printed yet.' : 'Nothing was printed.'}
+          {log.length > 0 ? 'No matching lines.' : follow ? 'Nothing was printed yet.' : 'Nothing was printed.'}
         </Quiet>
       ) : (
         <pre className="log" tabIndex={0} aria-label="Log" ref={box}>
@@ -98,7 +98,7 @@ function DownloadButton({ job, chunk }: { job: ListedJob; chunk: number | undefi
   )
 }
 
-const placeOf = (chunk: number): string => (chunk === -1 ? 'cut' : chunk === -2 ? 'join' : count(chunk))
+const placeOf = (chunk: number): string => (chunk === -1 ? 'partitioner' : chunk === -2 ? 'assembler' : count(chunk))
 
 function logPath(id: string, chunk: number | undefined, follow: boolean): string {
   const query = new URLSearchParams({
@@ -108,7 +108,7 @@ function logPath(id: string, chunk: number | undefined, follow: boolean): string
   return `/v1/computing/jobs/${id}/logs?${query.toString()}`
 }
 
-/** Adds lines in groups: an app may print thousands a second. */
+/** Appends lines in batches, since an app may print thousands per second. */
 async function readInto(
   setLog: (change: (before: readonly LogLine[]) => readonly LogLine[]) => void,
   path: string,

@@ -7,16 +7,16 @@ import { Rows } from '../../parts/rows.tsx'
 import { Answer, Empty, Quiet, sentence } from '../../parts/states.tsx'
 import { bytes, countOf, hasEnded, stateOf } from '../../words.ts'
 
-/** The output of a job, shown where it can be shown. */
+/** A job's output files, with previews. */
 export function ResultsPanel({ job }: { job: ListedJob }) {
   const isDone = stateOf(job) === 'COMPLETED'
   const results = useAnswer<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)
   if (!isDone)
     return (
-      <Empty icon={<PackageOpen />} title={hasEnded(job) ? 'There is no result' : 'The result is not there yet'}>
+      <Empty icon={<PackageOpen />} title={hasEnded(job) ? 'There is no result' : 'No result yet'}>
         {hasEnded(job)
           ? sentence(job.errorMessage || 'the job was stopped')
-          : 'It appears here when all chunks are done and joined.'}
+          : 'It appears here when all chunks are done and assembled.'}
       </Empty>
     )
   return <Answer of={results}>{output => <Files {...output} />}</Answer>
@@ -24,7 +24,7 @@ export function ResultsPanel({ job }: { job: ListedJob }) {
 
 interface Output {
   readonly results: readonly Result[]
-  /** the address of all of them as one zip archive */
+  /** URL of a zip archive of all files */
   readonly archive: string
 }
 

@@ -8,10 +8,10 @@ import { Command } from '../../parts/command.tsx'
 import { DialogButton } from '../../parts/dialog.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
 
-/** Runs again what failed: with the same app, or with one that was mended. What succeeded is kept. */
+/** Retries failed chunks, optionally with a fixed app. Completed chunks are kept. */
 export function RetryButton({ job }: { job: ListedJob }) {
   return (
-    <DialogButton label="Retry what failed" leftSection={<RotateCcw size={16} />}>
+    <DialogButton label="Retry failed chunks" leftSection={<RotateCcw size={16} />}>
       {close => <Retry job={job} onDone={close} />}
     </DialogButton>
   )
@@ -27,7 +27,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   )
   const name = (job.run?.app ?? '').split('@', 1)[0]
   const whose = useWhose()
-  // where the job ran a folder, any member can have pushed an app of its name
+  // Show owners: if the job ran an unregistered directory, any member may have pushed an app with that name.
   const versions = (apps.data?.apps ?? [])
     .filter(block => block.name === name && block.id !== job.run?.app)
     .map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))
@@ -39,7 +39,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
       const mended =
         earlier === undefined ? app : isMended ? await pushCommand(command, new AbortController().signal) : ''
       const body = isMended ? { app: mended } : {}
-      if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'What failed runs again', body)) !== undefined)
+      if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
         onDone()
     } catch (error) {
       showError(error)
@@ -53,8 +53,8 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
       </Text>
       {earlier === undefined ? (
         <Select
-          label="With"
-          description="Push a mended version of the app to choose it here"
+          label="App"
+          description="Push a fixed version of the app to choose it here"
           data={[job.run?.app ?? '', ...versions]}
           value={app}
           onChange={setApp}
@@ -63,7 +63,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
       ) : (
         <Textarea
           label="Command"
-          description="Mend it here, if it was wrong"
+          description="Edit it before retrying, if needed"
           autosize
           minRows={2}
           data-autofocus
@@ -72,13 +72,13 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
           onChange={event => setCommand(event.currentTarget.value)}
         />
       )}
-      <Command label="The same in a terminal" text={`nightshift job retry ${shortId(job.id)}`} />
+      <Command label="CLI equivalent" text={`nightshift job retry ${shortId(job.id)}`} />
       <Group justify="flex-end">
         <Button variant="default" onClick={onDone}>
-          Not now
+          Cancel
         </Button>
         <Button loading={isSending} onClick={() => void retry()}>
-          Run them again
+          Retry
         </Button>
       </Group>
     </Stack>

@@ -2,16 +2,16 @@ import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { type ListedJob, useAnswer } from '../../data.ts'
 import { duration, stateOf } from '../../words.ts'
 
-/** What a job goes through, with the states of each stage. */
+/** Job stages and the states that each covers. */
 const STAGES = [
-  ['Cut', ['SUBMITTED', 'PARTITIONING']],
+  ['Partition', ['SUBMITTED', 'PARTITIONING']],
   ['Run', ['RUNNING', 'STALLED']],
-  ['Check', ['SETTLING']],
-  ['Join', ['ASSEMBLING']],
+  ['Verify', ['SETTLING']],
+  ['Assemble', ['ASSEMBLING']],
   ['Deliver', ['DELIVERING']]
 ] as const
 
-/** The way of a job as a line, with the time each stage took. */
+/** A job's progress through its stages, with their durations. */
 export function Stages({ job }: { job: ListedJob }) {
   const state = stateOf(job)
   const explained = useAnswer<Explanation>(`/v1/computing/jobs/${job.id}/explain`)

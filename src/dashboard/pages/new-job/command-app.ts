@@ -4,13 +4,13 @@ import { ask, sendFile } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { programsOf } from './programs.ts'
 
-/** How the app of a typed command is called in lists. */
+/** Name of the app generated for a typed command. */
 const NAME = 'command'
 
-/** Time without a change before a command becomes an app, milliseconds. */
+/** Debounce delay before a command is pushed. */
 const SETTLED_MS = 600
 
-/** Runs the command as in a pipe. What it leaves in its folder is a result too. */
+/** Runs the command as a stdin-to-stdout filter. Files left in its working directory are results too. */
 const scriptOf = (command: string): string => `cd "$TASK_RESULTS_DIR" || exit 1
 (
 ${command}
@@ -20,7 +20,7 @@ code=$?
 exit $code
 `
 
-/** Makes an app of a command, under no name that others see. Returns what jobs call it. */
+/** Pushes a command as an unregistered app, and returns its hash reference. */
 export async function pushCommand(command: string, signal: AbortSignal): Promise<string> {
   const script = new File([scriptOf(command)], 'main.sh')
   const { sha256, size } = await sendFile(script, () => undefined, signal)
@@ -40,7 +40,7 @@ export async function pushCommand(command: string, signal: AbortSignal): Promise
   return `sha256:${hash}`
 }
 
-/** The app of a command that is being typed, once the typing rests. */
+/** The app for the command being typed, debounced. */
 export function useCommandApp(command: string): { readonly app: string; readonly error: unknown } {
   const [settled] = useDebouncedValue(command.trim(), SETTLED_MS)
   const pushed = useQuery({
@@ -54,8 +54,8 @@ export function useCommandApp(command: string): { readonly app: string; readonly
 }
 
 /**
- * The command of a job that was made from one; it is kept as the job's description. Only the owner makes such jobs, and
- * from no template: what others have put there must not become a command.
+ * The command of a job created from one, stored as its description. Only the owner's jobs without a template qualify,
+ * so that another user's text never becomes a command.
  */
 export const commandOfJob = ({
   description,

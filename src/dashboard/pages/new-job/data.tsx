@@ -18,14 +18,14 @@ interface DataProps {
   readonly onAddress: (change: Partial<Pick<Draft, 'address' | 'secret'>>) => void
 }
 
-/** The input of a job: files from here, or an address that the coordinator reads itself. */
+/** Job input: uploaded files, or a URL that the coordinator fetches. */
 export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
   const [chosen, setChosen] = useState<string>()
   const isElsewhere = chosen === 'elsewhere' || draft.address !== ''
   return (
     <Stack gap="md">
       <SegmentedControl
-        aria-label="Where the data is"
+        aria-label="Data source"
         value={isElsewhere ? 'elsewhere' : 'here'}
         onChange={value => {
           setChosen(value)
@@ -33,8 +33,8 @@ export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
           onAddress({ address: '', secret: '' })
         }}
         data={[
-          { value: 'here', label: 'Files from here' },
-          { value: 'elsewhere', label: 'In a bucket, or on the web' }
+          { value: 'here', label: 'Upload files' },
+          { value: 'elsewhere', label: 'Bucket or URL' }
         ]}
       />
       {isElsewhere ? <Elsewhere {...draft} onChange={onAddress} /> : <Here input={input} onFiles={onFiles} />}
@@ -65,17 +65,17 @@ function Elsewhere({ address, secret, onChange }: ElsewhereProps) {
   return (
     <>
       <TextInput
-        label="Address"
+        label="URL"
         description="A file, a folder that ends with /, or a pattern such as s3://bucket/logs/*.gz"
         placeholder="s3://, gs://, az:// or https://"
-        error={address === '' || isAddress(address) ? undefined : 'It begins with s3://, gs://, az:// or https://'}
+        error={address === '' || isAddress(address) ? undefined : 'Must start with s3://, gs://, az:// or https://'}
         value={address}
         onChange={event => onChange(movedTo(event.currentTarget.value.trim(), { address, secret }))}
       />
       {ids.length > 0 && (
         <Select
-          label="Key to get in"
-          description="One of those on the page Keys, chosen after the address; none for what is open to all"
+          label="Secret"
+          description="From the Keys page. Enter the URL first; leave empty for public data"
           clearable
           data={ids}
           value={secret === '' ? null : secret}
@@ -87,10 +87,9 @@ function Elsewhere({ address, secret, onChange }: ElsewhereProps) {
   )
 }
 
-/** Time without a change before the coordinator has a look, milliseconds. */
 const SETTLED_MS = 700
 
-/** What the coordinator finds there: a wrong address is told before the job starts. */
+/** Probes the data source, so that a wrong URL is reported before the job starts. */
 function Found({ address, secret }: DataProps['draft']) {
   const [[settled = '', key = '']] = useDebouncedValue([address, secret], SETTLED_MS)
   const found = useQuery({
@@ -108,7 +107,7 @@ function Found({ address, secret }: DataProps['draft']) {
   return (
     <Quiet role="status">
       {found.data === undefined
-        ? 'Having a look …'
+        ? 'Checking …'
         : `${countOf(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, ` +
           `the first is ${found.data.filename}`}
     </Quiet>

@@ -7,12 +7,12 @@ import { quotedForPasting } from '../../parts/command.tsx'
 import type { Values } from '../../parts/schema-form.tsx'
 import { commandOfJob } from './command-app.ts'
 
-/** A job as it is filled in. */
+/** State of the new job form. */
 export interface Draft {
   readonly name: string
-  /** the template that it came from, unless something of that was taken out */
+  /** source template; cleared when one of its values is removed */
   readonly template: string
-  /** what is run: an app of the coordinator, or a command that is typed here */
+  /** a pushed app, or a typed command */
   readonly kind: 'command' | 'app'
   readonly command: string
   readonly app: string
@@ -20,9 +20,9 @@ export interface Draft {
   readonly assembler: string
   readonly params: { readonly partitioner: Values; readonly app: Values; readonly assembler: Values }
   readonly config: Values
-  /** where the input is, when it is not sent from here: `s3://bucket/logs/*.gz` */
+  /** URL of remote input, such as `s3://bucket/logs/*.gz` */
   readonly address: string
-  /** the stored key to get in there */
+  /** id of the secret for `address` */
   readonly secret: string
 }
 
@@ -40,12 +40,12 @@ export const EMPTY: Draft = {
   secret: ''
 }
 
-/** @param userId who fills it in: what another user named gets no key of theirs, no data of a template, no price */
+/** @param userId the current user; another user's job is copied without secret, template and payment settings */
 export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   const { name, appId, templateId: template, params, config, run, dataSource } = job
   const command = commandOfJob(job)
   const isOwn = job.templateInfo.owner === userId
-  // one from a folder has its hash alone: any member can push another under its name
+  // Keep an unregistered engine's hash: any member could push another under its name.
   const engine = (kind: 'partitioner' | 'assembler'): string =>
     isOwn && job.templateInfo[kind].startsWith('sha256:') ? job.templateInfo[kind] : (run?.[kind] ?? 'passthrough')
   return {
@@ -63,7 +63,7 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
   }
 }
 
-/** The address of data that the coordinator reads itself, and the key to get in there. */
+/** The URL and secret id of a remote data source. */
 export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft, 'address' | 'secret'> {
   const address = dataSource ? addressOf(dataSource) : undefined
   const secret = dataSource?.params?.['secretId']
@@ -71,8 +71,8 @@ export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft
 }
 
 /**
- * The draft's data at another address. It is tried while it is typed, and a web server is shown the key itself: so that
- * goes when the server changes, which may be a stranger's with half of the name.
+ * Changes the data URL, and clears the secret if the HTTP host changed. The URL is probed while being typed and the
+ * server receives the raw key, so a half-typed host name could leak it.
  */
 export function movedTo(address: string, before: Pick<Draft, 'address' | 'secret'>): Pick<Draft, 'address' | 'secret'> {
   const serverOf = (text: string): string | undefined => /^https?:[/\\]*[^/]*/.exec(text)?.[0]
@@ -80,11 +80,11 @@ export function movedTo(address: string, before: Pick<Draft, 'address' | 'secret
   return { address, secret: server === undefined || server === serverOf(before.address) ? before.secret : '' }
 }
 
-/** Pieces that a text is cut into for a command, when no size is named: enough for some machines to share. */
+/** Default number of chunks for a command's text input: enough for several machines. */
 const PIECES = 24
 const LEAST_BYTES = 10_000
 
-/** How the input of a command is cut: text by lines, and everything else by files. */
+/** Default partitioning for a command: text by lines, anything else by file. */
 export function usualCut(files: readonly File[]): Pick<Draft, 'partitioner' | 'assembler'> & { readonly cut: Values } {
   const [file] = files
   const isText = files.length === 1 && file !== undefined && /^$|text|json|xml|csv/.test(file.type)
@@ -95,24 +95,24 @@ export function usualCut(files: readonly File[]): Pick<Draft, 'partitioner' | 'a
 
 export const JOB_LIMITS_FORM: JsonSchema = {
   properties: {
-    budget: { type: 'string', title: 'Most it may cost', description: 'ByteChips; what is left comes back' },
+    budget: { type: 'string', title: 'Budget', description: 'ByteChips; the unspent part is refunded' },
     trust: {
       enum: ['open', 'verified', 'private', 'local'],
       default: 'open',
-      title: 'Who may run it',
-      description: 'Anybody; those who proved themselves; machines you named; only this coordinator'
+      title: 'Trust level',
+      description: 'open: any worker; verified: proven workers; private: allowlisted workers; local: this coordinator'
     },
-    taskTimeout: { type: 'integer', minimum: 1, title: 'Longest run of a chunk', description: 'seconds', default: 300 },
-    retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Further tries of a chunk that fails', default: 5 },
+    taskTimeout: { type: 'integer', minimum: 1, title: 'Chunk timeout', description: 'seconds', default: 300 },
+    retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk', default: 5 },
     allowWasm: { type: 'boolean', title: 'Run it without containers where that works' },
-    allowPartial: { type: 'boolean', title: 'Deliver what succeeded when some chunks fail' }
+    allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }
   }
 }
 
-/** True for what the coordinator itself can read. */
+/** Whether this is a URL that the coordinator can fetch. */
 export const isAddress = (text: string): boolean => /^(s3|gs|az|https?):\/\/[^/]/.test(text)
 
-/** @param app what the job runs: for a command the app that was made of it */
+/** @param app the app to run; for a command, its generated app */
 export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, files: readonly SentFile[]): object {
   const { template, partitioner, assembler, params, config, address, secret } = draft
   const title = name === '' ? command.trim().split('\n', 1)[0]?.slice(0, 80) : name
@@ -130,13 +130,13 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
   }
 }
 
-/** Without quotes `--param` would not take such a value for a text. */
+/** Strings that `--param` would parse as JSON unless quoted. */
 const LIKE_JSON = /^\s*(["[{]|([-+.\deE]+|true|false|null)\s*$)/
 
-/** The same job for a terminal. */
+/** The equivalent CLI command. */
 export function commandOf(draft: Draft, files: readonly File[]): string {
   const { name, kind, command, app, partitioner, assembler, params, config, address, secret } = draft
-  // a job or template of another user may have a path in place of an address or a block: the command would send it
+  // Another user's job or template may give a local path as URL or block, which the CLI would upload.
   const input = isAddress(address) ? [quotedForPasting(address)] : files.map(file => quotedForPasting(file.name))
   const block = (tag: string, missing: string): string => (/^[\w-][\w@:.-]*$/.test(tag) ? tag : missing)
   if (kind === 'command')
@@ -145,10 +145,10 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     const text = typeof value === 'string' && !LIKE_JSON.test(value) ? value : JSON.stringify(value)
     return `--param ${quotedForPasting(`${key}=${text}`)}`
   }
-  // settings, too, come from templates and jobs of others
+  // Setting names are untrusted too.
   const flag = (key: string): string =>
     quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
-  // behind an option that takes no value, one like "--out=…" would be an option of its own
+  // Prevents argument injection: after a boolean flag, a value like "--out=…" would parse as an option.
   const setting = (key: string, value: string): string =>
     `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
   return [

@@ -42,7 +42,7 @@ export function NewJobPage() {
   const [query] = useSearchParams()
   const like = query.get('like')
   const wanted = query.get('app') ?? ''
-  // anybody can have written the address: what it names must be a job, and not a file that looks like one
+  // The URL is untrusted. Encoding prevents path traversal to an uploaded file that mimics a job.
   const earlier = useAnswer<{ job: ListedJob }>(
     like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
   )
@@ -85,7 +85,7 @@ interface FormProps {
 }
 
 function Form({ apps, engines, templates, first }: FormProps) {
-  // commands call programs of the machines, which only their owner may
+  // Commands run host programs, which only the owner may do.
   const { isOwner } = useMe()
   const [draft, setDraft] = useState(first)
   const [error, setError] = useState<unknown>()
@@ -104,10 +104,10 @@ function Form({ apps, engines, templates, first }: FormProps) {
     if (template === undefined) change({ template: '', app: value ?? '', params: { ...draft.params, app: {} } })
     else {
       const { app: tag, partitioner, assembler, params, config = {}, dataSource } = template
-      // its field is folded away, so nobody would see that the data now goes to strangers
+      // Never relax the trust level: its field is collapsed, so the change would go unnoticed.
       const { trust, budget } = draft.config
       const isKept = strictnessOf(trust) > strictnessOf(config['trust'])
-      // a member's template has no budget, and the usual one may be far more
+      // Keep a typed budget: a member's template has none, and the default may be much higher.
       const isTyped =
         budget !== undefined && budget !== templates.find(({ id }) => id === draft.template)?.config?.['budget']
       change({
@@ -130,7 +130,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
     change({ partitioner, assembler, params: { ...draft.params, partitioner: cut, assembler: {} } })
   }
   const changeAddress = (part: Partial<Draft>): void => {
-    // what the template reads would come back
+    // Detach the template, or its data source would apply again.
     change(part.address === '' ? { ...part, template: '' } : part)
   }
   const submit = async (isStarted: boolean): Promise<void> => {
@@ -174,7 +174,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                   <Textarea
                     label="Command"
                     description={
-                      'It gets a piece of the input, as in a pipe, and prints the result. ' +
+                      'It reads a chunk on stdin and writes its result to stdout. ' +
                       'It runs on your own machines, with their programs.'
                     }
                     placeholder="grep -i error | sort | uniq -c"
@@ -206,7 +206,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
             <Panel title="Data">
               <DataInput draft={draft} input={input} onFiles={chooseFiles} onAddress={changeAddress} />
             </Panel>
-            <Panel title="How to share it out">
+            <Panel title="Partitioning and assembly">
               <SimpleGrid cols={{ base: 1, sm: 2 }} spacing="lg">
                 {(['partitioner', 'assembler'] as const).map(kind => (
                   <EngineChoice
@@ -234,7 +234,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                     schema={JOB_LIMITS_FORM}
                     values={draft.config}
                     onChange={config => {
-                      // what the template sets would come back
+                      // Detach the template if a setting was cleared, or its value would apply again.
                       const isWhole = Object.keys(draft.config).every(key => key in config)
                       change({ config, ...(isWhole ? {} : { template: '' }) })
                     }}
@@ -244,12 +244,12 @@ function Form({ apps, engines, templates, first }: FormProps) {
             </Panel>
           </Stack>
           <div className="beside">
-            <Panel title="Before it starts">
+            <Panel title="Estimate">
               <Stack>
                 {isReady ? (
                   <PlanOf body={body} hasData={input.files.length > 0 || draft.address !== ''} />
                 ) : (
-                  <Quiet>Say what to run, and see here how long it takes and what it costs.</Quiet>
+                  <Quiet>Choose what to run to see its estimated time and cost.</Quiet>
                 )}
                 {error !== undefined && <FailureNotice error={error} />}
                 <Group grow>
@@ -283,7 +283,7 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
   if (apps.length === 0)
     return (
       <Quiet>
-        There is no app yet. Bring one on the page <Link href="/apps">Apps and engines</Link>
+        There is no app yet. Add one under <Link href="/apps">Apps and engines</Link>
         {isOwner ? ', or type a command.' : '.'}
       </Quiet>
     )
@@ -325,9 +325,9 @@ function EngineChoice({ kind, engines, name, values, onChange }: EngineChoicePro
   return (
     <Stack gap="sm">
       <Select
-        label={kind === 'partitioner' ? 'Cut the input' : 'Join the results'}
+        label={kind === 'partitioner' ? 'Partitioner' : 'Assembler'}
         description={chosen?.description}
-        // below, so that both stand in one line
+        // Description last, so that the two selects line up.
         inputWrapperOrder={['label', 'input', 'description']}
         data={fitting.map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))}
         value={name}

@@ -6,7 +6,6 @@ import { Figure } from '../../parts/shell.tsx'
 import { Answer, Quiet, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration } from '../../words.ts'
 
-/** Time without a change before the price is asked for again, milliseconds. */
 const SETTLED_MS = 500
 
 const SOURCES: Readonly<Record<JobPlan['chunk']['source'], string>> = {
@@ -15,7 +14,7 @@ const SOURCES: Readonly<Record<JobPlan['chunk']['source'], string>> = {
   unknown: 'It has not run here yet: the time is known once its first chunks are done.'
 }
 
-/** What the job would cost and take, from the offers of this moment. */
+/** Estimated cost and duration, based on current offers. */
 export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
   const [text] = useDebouncedValue(JSON.stringify(body), SETTLED_MS)
   const plan = useQuery({
@@ -24,16 +23,15 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     placeholderData: before => before,
     retry: false
   })
-  if (!hasData && isWithoutChunks(plan.error))
-    return <Quiet>Add the data, and see here how long it takes and what it costs.</Quiet>
+  if (!hasData && isWithoutChunks(plan.error)) return <Quiet>Add data to see the estimated time and cost.</Quiet>
   return (
     <Answer of={plan}>
       {({ placed, missing, chunks, eta, price, workers, chunk }) => (
         <>
           <div className="figures">
             <Figure name="Chunks">{count(chunks.count)}</Figure>
-            <Figure name="Takes about">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</Figure>
-            <Figure name="Costs about">{byc(price.total.typical)}</Figure>
+            <Figure name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</Figure>
+            <Figure name="Est. cost">{byc(price.total.typical)}</Figure>
           </div>
           <Quiet>
             {placed

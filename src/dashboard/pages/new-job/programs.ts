@@ -1,4 +1,4 @@
-/** Words at the place of a program that a shell knows itself. */
+/** Shell keywords and builtins. */
 const BUILTINS = new Set(
   (
     'if then else elif fi for while until do done case esac in { } ( ) ! [ [[ test true false : ' +
@@ -6,11 +6,11 @@ const BUILTINS = new Set(
   ).split(' ')
 )
 
-/** Programs that a command calls, so that only machines that have them are asked. */
+/** The programs that a command invokes, used to select machines that have them. */
 export function programsOf(command: string): readonly string[] {
   const plain = command
     .replaceAll(/'[^']*'|"[^"]*"/g, 'quoted')
-    // "2>&1" joins two streams: what follows it is no command
+    // The "&" in a redirection such as "2>&1" does not start a command.
     .replaceAll(/\d*[<>]+&[\d-]*|&>+/g, ' ')
   const parts = plain.split(/[|;&\n]+|\bdo\b|\bthen\b|\belse\b/)
   const words = parts.flatMap(part => /^[\s({!]*(?:\w+=\S*\s+)*([\w.+-]+)/.exec(part)?.[1] ?? [])

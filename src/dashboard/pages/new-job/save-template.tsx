@@ -5,7 +5,7 @@ import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
 import type { Draft } from './draft.ts'
 
-/** Keeps the app, its engines and their parameters under a name, for jobs to come. */
+/** Saves the app, engines and parameters as a template. */
 export function SaveTemplate({ draft }: { draft: Draft }) {
   return (
     <DialogButton label="Save as template" variant="subtle" disabled={draft.app === ''}>
@@ -19,8 +19,7 @@ function Save({ draft, onDone }: { draft: Draft; onDone: () => void }) {
   const { app, partitioner, assembler, params, config, name } = draft
   const save = async (): Promise<void> => {
     const template = { id, description: name, app, partitioner, assembler, params, config }
-    if ((await act('POST', '/v1/dev/templates', `The template ${id} is there for new jobs`, template)) !== undefined)
-      onDone()
+    if ((await act('POST', '/v1/dev/templates', `The template ${id} was saved`, template)) !== undefined) onDone()
   }
   return (
     <DialogForm verb="Save" isReady={id.trim() !== ''} onSend={save}>
@@ -33,7 +32,7 @@ function Save({ draft, onDone }: { draft: Draft; onDone: () => void }) {
         onChange={event => setId(event.currentTarget.value)}
       />
       <Command
-        label="Then it also runs in a terminal"
+        label="Run it from the CLI"
         text={`nightshift job run --template ${quotedForPasting(id === '' ? 'NAME' : id)} --input FILE`}
       />
     </DialogForm>

@@ -5,7 +5,7 @@ export interface SentFiles {
   readonly files: readonly File[]
   readonly sent: readonly SentFile[]
   readonly isSending: boolean
-  /** sent so far, of all */
+  /** uploaded so far, out of `total` */
   readonly bytes: number
   readonly total: number
   readonly error?: unknown
@@ -15,7 +15,7 @@ export interface SentFiles {
 type Sending = Omit<SentFiles, 'choose'>
 const NOTHING: Sending = { files: [], sent: [], isSending: false, bytes: 0, total: 0 }
 
-/** Files that go to the coordinator as soon as they are chosen, so that the price can be told before the start. */
+/** Uploads files as soon as they are chosen, so that the job can be estimated before it starts. */
 export function useSentFiles(): SentFiles {
   const [state, setState] = useState(NOTHING)
   const current = useRef<AbortController>(undefined)

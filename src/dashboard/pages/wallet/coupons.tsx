@@ -11,7 +11,6 @@ import { Panel } from '../../parts/shell.tsx'
 import { Answer, Quiet } from '../../parts/states.tsx'
 import { byc, moment } from '../../words.ts'
 
-/** Puts the ByteChips of a coupon into one's purse. */
 export function RedeemButton() {
   return (
     <DialogButton label="Redeem a coupon" variant="default" leftSection={<Ticket size={16} />}>
@@ -23,7 +22,7 @@ export function RedeemButton() {
 function Redeem({ onDone }: { onDone: () => void }) {
   const [couponCode, setCode] = useState('')
   const redeem = async (): Promise<void> => {
-    const got = await act('POST', '/v1/wallet/redeem_coupon', 'The ByteChips are in your purse', { couponCode })
+    const got = await act('POST', '/v1/wallet/redeem_coupon', 'Coupon redeemed', { couponCode })
     if (got !== undefined) onDone()
   }
   return (
@@ -36,14 +35,14 @@ function Redeem({ onDone }: { onDone: () => void }) {
         onChange={event => setCode(event.currentTarget.value.trim())}
       />
       <Command
-        label="The same in a terminal"
+        label="CLI equivalent"
         text={`echo ${quotedForPasting(couponCode === '' ? 'CODE' : couponCode)} | nightshift wallet coupon redeem -`}
       />
     </DialogForm>
   )
 }
 
-/** ByteChips as a present, for administrators. A code is shown only once. */
+/** Coupon management for administrators. A code is shown only once. */
 export function CouponsPanel() {
   const coupons = useAnswer<{ coupons: readonly CouponView[] }>('/v1/wallet/coupons')
   const [amount, setAmount] = useState<number | string>(100)
@@ -65,11 +64,11 @@ export function CouponsPanel() {
           <Group align="flex-end">
             <NumberInput label="ByteChips" min={1} value={amount} onChange={setAmount} w={160} />
             <Button type="submit" variant="default" disabled={amount === ''}>
-              Make a coupon
+              Create a coupon
             </Button>
           </Group>
         </form>
-        {code !== undefined && <Command label="Its code, which is shown only now" text={code} />}
+        {code !== undefined && <Command label="Coupon code (shown only once)" text={code} />}
         <Answer of={coupons}>
           {({ coupons: all }) =>
             all.length === 0 ? null : (
@@ -78,8 +77,8 @@ export function CouponsPanel() {
                 rows={all}
                 idOf={({ id }) => id}
                 columns={[
-                  { title: 'Begins with', show: ({ id }) => <code>{id}</code> },
-                  { title: 'Made', isExtra: true, show: ({ createdAt }) => moment(createdAt ?? 0) },
+                  { title: 'Prefix', show: ({ id }) => <code>{id}</code> },
+                  { title: 'Created', isExtra: true, show: ({ createdAt }) => moment(createdAt ?? 0) },
                   {
                     title: 'Redeemed',
                     show: ({ redeemedBy, redeemedAt }) =>

@@ -31,9 +31,9 @@ export function WalletPage() {
         about="Work of your own machines costs nothing"
         commands={{
           'Your balance': 'nightshift wallet balance',
-          'Who paid whom': 'nightshift wallet transactions',
+          Transactions: 'nightshift wallet transactions',
           ...(isAdmin
-            ? { 'More for jobs': 'nightshift wallet topup 100', 'A coupon': 'nightshift wallet coupon new 100' }
+            ? { 'Top up': 'nightshift wallet topup 100', 'A coupon': 'nightshift wallet coupon new 100' }
             : {})
         }}
       >
@@ -52,8 +52,8 @@ export function WalletPage() {
           <Answer of={balance}>
             {({ totalBalance, availableBalance }) => (
               <div className="figures">
-                <Figure name="You have">{byc(totalBalance)}</Figure>
-                <Figure name="Set aside for jobs">{byc(totalBalance - availableBalance)}</Figure>
+                <Figure name="Balance">{byc(totalBalance)}</Figure>
+                <Figure name="Held for jobs">{byc(totalBalance - availableBalance)}</Figure>
                 <Figure name="Cost this month">{byc(user?.spent[month] ?? 0)}</Figure>
                 <Figure name="Own machines">{byc(ownWork)}</Figure>
               </div>
@@ -73,7 +73,7 @@ export function WalletPage() {
                   </Panel>
                 )}
                 <ByTemplate jobs={jobs.data?.data ?? []} />
-                <Panel title="What came and went">
+                <Panel title="Transactions">
                   <Moves moves={moves} />
                   {data.length === MOST && `Only of the newest ${count(MOST)} transactions; the CSV has all.`}
                 </Panel>
@@ -92,13 +92,13 @@ interface Move {
   readonly at: string
   readonly what: ReactNode
   readonly isSetAside: boolean
-  /** what it changed in the purse */
+  /** change in the account's balance */
   readonly amount: number
-  /** what of that is cost: not what is only set aside for a job that goes on */
+  /** the part that is spent, not merely held for a running job */
   readonly spent: number
 }
 
-/** What a job set aside and got back is one move: what it cost. The newest come first, as in `all`. */
+/** Nets each job's payment and refund into one entry. Newest first, like `all`. */
 function movesOf(all: readonly TransactionView[], account: string, jobs: readonly ListedJob[]): readonly Move[] {
   const known = new Map(jobs.map(job => [job.id, job]))
   const moves = new Map<string, Move>()
@@ -127,7 +127,7 @@ function movesOf(all: readonly TransactionView[], account: string, jobs: readonl
   return [...moves.values()].filter(({ amount }) => Math.abs(amount) > LEAST)
 }
 
-/** Sums of decimal fractions are off by less. */
+/** Tolerance for floating-point error. */
 const LEAST = 1e-9
 
 interface Kind {
@@ -137,7 +137,7 @@ interface Kind {
   readonly ownWork: number
 }
 
-/** What jobs cost by the template they were made from; those without one by their app. */
+/** Job costs grouped by template, or by app for jobs without one. */
 function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
   const kinds = new Map<string, Kind>()
   for (const { templateId, run } of jobs) {
@@ -171,23 +171,23 @@ function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
 
 const Moves = ({ moves }: { moves: readonly Move[] }) =>
   moves.length === 0 ? (
-    <Empty icon={<Wallet />} title="No money has moved">
+    <Empty icon={<Wallet />} title="No transactions yet">
       Jobs on machines of others are paid from here.
     </Empty>
   ) : (
     <Rows
-      label="What came and went"
+      label="Transactions"
       rows={moves}
       height={480}
       idOf={({ id }) => id}
       columns={[
-        { title: 'When', show: ({ at }) => <span className="moment">{moment(at)}</span> },
-        { title: 'What', show: ({ what }) => what, width: '100%' },
+        { title: 'Time', show: ({ at }) => <span className="moment">{moment(at)}</span> },
+        { title: 'Description', show: ({ what }) => what, width: '100%' },
         {
           title: 'Amount',
           isNumber: true,
           show: ({ amount, isSetAside }) =>
-            amount > 0 ? `+${byc(amount)}` : `${byc(-amount)}${isSetAside ? ' set aside' : ''}`
+            amount > 0 ? `+${byc(amount)}` : `${byc(-amount)}${isSetAside ? ' held' : ''}`
         }
       ]}
     />

@@ -14,12 +14,12 @@ import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone 
 const DAYS = 14
 
 const STATES: Readonly<Record<WorkerStatus['state'], readonly [word: string, tone: Tone, sentence: string]>> = {
-  working: ['Working', 'busy', 'It works for others, within your limits.'],
-  ready: ['Ready', 'good', 'It is ready, and waits for work.'],
-  reduced: ['Holding back', 'waiting', 'It lends less than it could.'],
-  suspended: ['Paused', 'waiting', 'It does nothing for others now.'],
-  finishing: ['Finishing', 'waiting', 'It ends what it began, and takes nothing new.'],
-  draining: ['Leaving', 'waiting', 'It ends what it began, and then stops.']
+  working: ['Working', 'busy', 'Running tasks within your limits.'],
+  ready: ['Ready', 'good', 'Waiting for work.'],
+  reduced: ['Throttled', 'waiting', 'Running at reduced capacity.'],
+  suspended: ['Paused', 'waiting', 'Not running any tasks.'],
+  finishing: ['Finishing', 'waiting', 'Finishing current tasks and accepting no new ones.'],
+  draining: ['Draining', 'waiting', 'Finishing current tasks before shutting down.']
 }
 
 export function WorkerHomePage({ status }: { status: WorkerStatus }) {
@@ -40,9 +40,9 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
           </Group>
         }
         commands={{
-          'What it does, and why': 'nightshift status --watch',
+          'Live status': 'nightshift status --watch',
           'Pause for two hours': 'nightshift node pause 2h',
-          'Go on': 'nightshift node resume'
+          Resume: 'nightshift node resume'
         }}
       >
         <PauseButton isStopped={state === 'draining' || BY_OWNER.has(reason?.code ?? '')} />
@@ -56,12 +56,12 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         <Panel>
           <div className="figures">
             <Figure name="Earned today">{byc(today.earned)}</Figure>
-            <Figure name="Right results today">{count(today.accepted)}</Figure>
+            <Figure name="Accepted today">{count(today.accepted)}</Figure>
             <Figure name="Running" of={count(allowance.tasks)}>
               {count(running.length)}
             </Figure>
             <Figure name="Queued">{count(status.queued)}</Figure>
-            <Figure name="On its way to you">{byc(status.pending)}</Figure>
+            <Figure name="Pending payment">{byc(status.pending)}</Figure>
           </div>
         </Panel>
         <Panel title="Running now">
@@ -75,13 +75,13 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
               columns={[
                 { title: 'Job', show: ({ job }) => shortId(job) },
                 { title: 'Chunk', isNumber: true, show: ({ chunk }) => count(chunk) },
-                { title: 'For', isExtra: true, show: ({ coordinator }) => shortPeer(coordinator) },
-                { title: 'Since', isNumber: true, show: ({ runningMs }) => duration(runningMs) }
+                { title: 'Coordinator', isExtra: true, show: ({ coordinator }) => shortPeer(coordinator) },
+                { title: 'Running for', isNumber: true, show: ({ runningMs }) => duration(runningMs) }
               ]}
             />
           )}
         </Panel>
-        <Panel title="What it takes of your machine">
+        <Panel title="Resource usage">
           <Use status={status} />
           <Quiet mt="md">
             The machine has {cores(status.capacity.cores)} and {memory(status.capacity.memoryMiB)} of memory.
@@ -90,7 +90,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         </Panel>
         <Panel title="Earned by day, in BYC">
           {days === undefined || days.days.every(({ earned }) => Number(earned) === 0) ? (
-            <Quiet>Nothing yet. Work for your own coordinator is not paid: there it is counted.</Quiet>
+            <Quiet>Nothing yet. Work for your own coordinator is recorded there, but not paid.</Quiet>
           ) : (
             <Bars
               label="Earned by day"
@@ -106,7 +106,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
 
 const HOUR_MS = 3_600_000
 
-/** Until seven tomorrow morning. */
+/** Milliseconds until 07:00 tomorrow. */
 function untilTomorrow(): number {
   const morning = new Date()
   morning.setDate(morning.getDate() + 1)
@@ -114,7 +114,7 @@ function untilTomorrow(): number {
   return morning.getTime() - Date.now()
 }
 
-/** Reasons that end when the owner says so. */
+/** Pause reasons that the owner can clear by resuming. */
 const BY_OWNER: ReadonlySet<string> = new Set(['OWNER_PAUSED', 'FINISHING'])
 
 function PauseButton({ isStopped }: { isStopped: boolean }) {
@@ -122,8 +122,8 @@ function PauseButton({ isStopped }: { isStopped: boolean }) {
     void act('POST', '/v1/owner/pause', done, forMs === undefined ? {} : { forMs })
   if (isStopped)
     return (
-      <Button leftSection={<Play size={16} />} onClick={() => void act('POST', '/v1/owner/resume', 'It goes on')}>
-        Go on
+      <Button leftSection={<Play size={16} />} onClick={() => void act('POST', '/v1/owner/resume', 'Resumed')}>
+        Resume
       </Button>
     )
   return (
@@ -141,10 +141,10 @@ function PauseButton({ isStopped }: { isStopped: boolean }) {
         >
           Until tomorrow
         </Menu.Item>
-        <Menu.Item onClick={() => pause('Paused until you say that it goes on')}>Until I say so</Menu.Item>
+        <Menu.Item onClick={() => pause('Paused until you resume')}>Until resumed</Menu.Item>
         <Menu.Divider />
-        <Menu.Item onClick={() => void act('POST', '/v1/owner/finish', 'It ends what runs, and takes nothing new')}>
-          End what runs first
+        <Menu.Item onClick={() => void act('POST', '/v1/owner/finish', 'Finishing current tasks')}>
+          After current tasks
         </Menu.Item>
       </Menu.Dropdown>
     </Menu>
@@ -160,7 +160,7 @@ interface Measure {
   readonly text: string
 }
 
-/** What the worker and its tasks use, against what the owner allows. */
+/** Resource usage of the worker and its tasks against the owner's limits. */
 function Use({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
   const gib = 1024 ** 3
   const usedBytes = useAnswer<{ usedBytes?: number }>('/v1/owner/memory', 3000).data?.usedBytes
@@ -246,7 +246,7 @@ function Coordinators() {
                     if (why !== undefined) return sentence(why.text)
                     return (
                       <State tone={admitted ? 'good' : 'quiet'}>
-                        {admitted ? 'Connected' : connected ? 'Greeting' : 'Away'}
+                        {admitted ? 'Connected' : connected ? 'Connecting' : 'Offline'}
                       </State>
                     )
                   }

@@ -19,14 +19,14 @@ const PATTERNS: Readonly<Record<string, Week>> = {
   Never: week(() => false)
 }
 
-/** The hours of the week in which this machine works for others. */
+/** Editor for the worker's weekly schedule. */
 export function WorkerHoursPage() {
   const { answer, save } = useOwnerSettings()
   return (
     <>
       <PageHead
         title="Hours"
-        about="When this machine may work for others. Press and draw over the hours."
+        about="When this machine may work for others. Click and drag to select hours."
         commands={{
           'Nights only': `nightshift config set schedule ${quotedForPasting('every night from 22 to 6')}`,
           Always: 'nightshift config set schedule always'
@@ -48,7 +48,7 @@ interface PainterProps {
 
 function Painter({ first, save }: PainterProps) {
   const [hours, setHours] = useState(first)
-  /** what the hours become that the pointer goes over */
+  /** the value painted while dragging */
   const [brush, setBrush] = useState<boolean>()
   const paint = (day: number, hour: number, isOn: boolean): void =>
     setHours(before => before.map((row, i) => (i === day ? row.map((was, k) => (k === hour ? isOn : was)) : row)))
@@ -110,13 +110,10 @@ function Painter({ first, save }: PainterProps) {
         ])}
       </div>
       <Group mt="lg">
-        <Button
-          disabled={!isChanged}
-          onClick={() => void save({ schedule: scheduleOfWeek(hours) }, 'It keeps to these hours now')}
-        >
-          Keep these hours
+        <Button disabled={!isChanged} onClick={() => void save({ schedule: scheduleOfWeek(hours) }, 'Schedule saved')}>
+          Save schedule
         </Button>
-        <Quiet>{hours.flat().filter(Boolean).length} of 168 hours a week, in the time of this machine</Quiet>
+        <Quiet>{hours.flat().filter(Boolean).length} of 168 hours a week, in the time zone of this machine</Quiet>
       </Group>
     </div>
   )
@@ -129,7 +126,7 @@ const ARROWS: Readonly<Record<string, readonly [down: number, right: number]>> =
   ArrowRight: [0, 1]
 }
 
-/** A schedule as whole hours. One that begins within an hour has that hour. */
+/** Converts a schedule to an hourly grid. Partial hours count as whole ones. */
 export function weekOf(schedule: Schedule): Week {
   if (schedule === null) return week(() => true)
   const hours = WEEKDAYS.map(() => HOURS.map(() => false))
@@ -146,7 +143,7 @@ export function weekOf(schedule: Schedule): Week {
   return hours
 }
 
-/** Whole hours as a schedule; null when it is always. */
+/** Converts an hourly grid to a schedule; null means always. */
 export function scheduleOfWeek(hours: Week): Schedule {
   if (hours.every(row => row.every(Boolean))) return null
   const two = (hour: number): string => `${String(hour).padStart(2, '0')}:00`

@@ -5,14 +5,14 @@ import { PageHead, Panel } from '../../parts/shell.tsx'
 import { Answer } from '../../parts/states.tsx'
 import { useOwnerSettings } from './settings.ts'
 
-/** How much of the machine may be lent, and to whom. */
+/** Editor for the worker's resource limits and allowlists. */
 export function WorkerLimitsPage() {
   const { answer, save } = useOwnerSettings()
   return (
     <>
       <PageHead
         title="Limits"
-        about="How much others may have, and who they are. Changes count within two seconds."
+        about="Resource limits and allowed coordinators. Changes apply within two seconds."
         commands={{
           'All rules in force': 'nightshift config list',
           'A quarter while I work': 'nightshift config set inUse.cpu 25 inUse.memory 25'
@@ -55,13 +55,13 @@ function Limits({ rules, save }: LimitsProps) {
     <Stack gap="lg">
       <div className="pair">
         <Panel title="While you use it">
-          {share('inUse', 'cpu', 'Processor')}
+          {share('inUse', 'cpu', 'CPU')}
           {share('inUse', 'memory', 'Memory')}
           <SegmentedControl
             fullWidth
             aria-label="While you use it"
             data={[
-              { value: 'reduce', label: 'Go on with less' },
+              { value: 'reduce', label: 'Throttle' },
               { value: 'pause', label: 'Pause' }
             ]}
             value={now.whenInUse}
@@ -69,10 +69,10 @@ function Limits({ rules, save }: LimitsProps) {
           />
         </Panel>
         <Panel title="While it is idle">
-          {share('idle', 'cpu', 'Processor')}
+          {share('idle', 'cpu', 'CPU')}
           {share('idle', 'memory', 'Memory')}
           <Switch
-            label="Go on when it runs on battery"
+            label="Run on battery"
             checked={now.onBattery === 'run'}
             onChange={event => change({ onBattery: event.currentTarget.checked ? 'run' : 'pause' })}
           />
@@ -82,7 +82,7 @@ function Limits({ rules, save }: LimitsProps) {
         <Panel title="Disk and traffic">
           <Stack>
             <NumberInput
-              label="Most disk space"
+              label="Disk limit"
               suffix=" GiB"
               min={0.1}
               value={now.diskGib}
@@ -91,7 +91,7 @@ function Limits({ rules, save }: LimitsProps) {
               }}
             />
             <NumberInput
-              label="Most traffic a month"
+              label="Monthly traffic limit"
               description="Empty means no limit"
               suffix=" GiB"
               min={1}
@@ -102,17 +102,17 @@ function Limits({ rules, save }: LimitsProps) {
             />
           </Stack>
         </Panel>
-        <Panel title="Whom to work for">
+        <Panel title="Coordinators and apps">
           <Stack>
             <Names
               label="Only for these coordinators"
-              description="Their ids, one a line; empty means everybody"
+              description="Their ids, one per line; empty means everybody"
               value={now.coordinators.allow}
               onChange={allow => change({ coordinators: { ...now.coordinators, allow } })}
             />
             <Names
               label="Never run these apps"
-              description="Names, one a line; * stands for anything"
+              description="Names, one per line; * is a wildcard"
               value={now.apps.deny}
               onChange={deny => change({ apps: { ...now.apps, deny } })}
             />
@@ -120,11 +120,8 @@ function Limits({ rules, save }: LimitsProps) {
         </Panel>
       </div>
       <div>
-        <Button
-          disabled={Object.keys(changed).length === 0}
-          onClick={() => void save(changed, 'These limits are in force')}
-        >
-          Keep these limits
+        <Button disabled={Object.keys(changed).length === 0} onClick={() => void save(changed, 'Limits saved')}>
+          Save limits
         </Button>
       </div>
     </Stack>

@@ -7,9 +7,9 @@ import { act, showError } from '../../parts/act.ts'
 export type Schedule = OwnerRules['schedule']
 
 interface Answered {
-  /** what the owner set */
+  /** explicitly configured values */
   readonly settings: OwnerSettings
-  /** what follows from that */
+  /** effective rules */
   readonly rules: OwnerRules
 }
 

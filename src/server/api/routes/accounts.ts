@@ -31,7 +31,6 @@ const UserSchema = Type.Object(
   { additionalProperties: true }
 )
 
-/** A user as the API shows one. */
 export type UserView = Static<typeof UserSchema>
 
 function publishedUser(
@@ -64,7 +63,7 @@ function publishedUser(
   }
 }
 
-/** Who asks: access tokens, API keys, secrets, and users for administrators. */
+/** Access tokens, API keys, secrets and user administration. */
 export function accountRoutes(server: Routes, service: Service): void {
   tokenRoutes(server, service)
   secretRoutes(server, service)
@@ -85,7 +84,6 @@ const KeySchema = Type.Object({
   revoked: Type.Boolean(),
   fingerprint: Type.String()
 })
-/** An API key as its owner sees it. */
 export type KeyView = Static<typeof KeySchema>
 
 const publishedKey = ({ id, name, issuedAt, expiresAt, userId, revoked, hash }: ApiKey): Static<typeof KeySchema> => ({
@@ -113,7 +111,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   )
   server.post(
     '/signout',
-    { schema: { summary: 'End this access token', response: GenericResponse } },
+    { schema: { summary: 'Revoke this access token', response: GenericResponse } },
     async request => {
       await people.signOut(credentialOf(request))
       return DONE
@@ -122,16 +120,13 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   server.get(
     '/skip',
     {
-      schema: {
-        summary: 'Where somebody who has signed in already goes on',
-        response: Type.Object({ redirectTo: Type.String() })
-      }
+      schema: { summary: 'Redirect target for a signed-in user', response: Type.Object({ redirectTo: Type.String() }) }
     },
     async ({ protocol, host }) => ({ redirectTo: `${protocol}://${host}/` })
   )
   for (const url of ['/signin', '/authenticate'])
     server.post(url, { config: { isPublic: true }, schema: { hide: true } }, () => {
-      throw new NightshiftError('NS_E_UNAUTHORIZED', 'this coordinator sends no codes by e-mail to sign in with', {
+      throw new NightshiftError('NS_E_UNAUTHORIZED', 'this coordinator does not support sign-in by e-mail', {
         remedy: 'get a token for an API key from /v1/auth/access_token; an administrator can make you a key'
       })
     })
@@ -155,11 +150,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   const NewKey = Type.Object({
     name: Name,
     expiresIn: Type.Optional(
-      Type.Number({
-        exclusiveMinimum: 0,
-        maximum: 3_153_600_000,
-        description: 'seconds; without it the key does not end'
-      })
+      Type.Number({ exclusiveMinimum: 0, maximum: 3_153_600_000, description: 'seconds; default: never expires' })
     ),
     userId: Type.Optional(Id)
   })
@@ -167,14 +158,14 @@ function tokenRoutes(server: Routes, { people }: Service): void {
     '/api_key',
     {
       schema: {
-        summary: 'Make an API key. It is shown only here',
+        summary: 'Create an API key. It is shown only here',
         body: NewKey,
         response: Type.Object({ apiKey: Type.String(), id: Type.String(), key: KeySchema })
       }
     },
     async ({ user, keyId, body: { name, expiresIn, userId = user.id } }) => {
       if (userId !== user.id) onlyAdmins(user, 'make keys for others')
-      // apps of the owner may do more than those of any administrator
+      // The owner's apps are more privileged than an administrator's.
       if (userId === OWNER && user.id !== OWNER)
         throw new NightshiftError('NS_E_FORBIDDEN', 'only the owner of the coordinator makes keys for themselves', {
           remedy: 'make one for yourself, or for another user'
@@ -186,7 +177,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
   )
   server.post(
     '/api_keys/:id/revoke',
-    { schema: { summary: 'End an API key', params: ById, response: GenericResponse } },
+    { schema: { summary: 'Revoke an API key', params: ById, response: GenericResponse } },
     async ({ user, params }) => {
       await people.revokeKey(user, params.id)
       return DONE
@@ -217,13 +208,18 @@ const publishedSecret = ({ expiresAt, createdAt, ...rest }: Secret) => ({
   createdAt: timeOf(createdAt),
   expiresAt: timeOf(expiresAt)
 })
-/** A secret as its owner sees it. */
 export type SecretView = ReturnType<typeof publishedSecret>
 
 function secretRoutes(server: Routes, { secrets }: Service): void {
   server.post(
     '/secrets',
-    { schema: { summary: 'Store keys for a place where your data is', body: SecretInput, response: GenericResponse } },
+    {
+      schema: {
+        summary: 'Store credentials for a data source or destination',
+        body: SecretInput,
+        response: GenericResponse
+      }
+    },
     async ({ user, body: { secret, secretKey } }) => {
       const { expiresAt, name = secret.id, accessKey = '', params = {}, ...rest } = secret
       const ends = expiresAt === undefined ? {} : { expiresAt: Date.parse(expiresAt) }
@@ -283,13 +279,13 @@ function userRoutes(server: Routes, service: Service): void {
   const { people } = service
   const { ledger } = service.coordinator
   const One = Type.Object({ user: UserSchema })
-  server.get('/user', { schema: { summary: 'You', response: One } }, async ({ user }) => ({
+  server.get('/user', { schema: { summary: 'The current user', response: One } }, async ({ user }) => ({
     user: publishedUser(user, service)
   }))
   server.route({
     method: ['PATCH', 'POST'],
     url: '/user',
-    schema: { summary: 'Change what is known of you', body: Profile, response: One },
+    schema: { summary: 'Update your profile', body: Profile, response: One },
     handler: async ({ user, body: { firstName, lastName, email, contactInfo } }) => {
       const profile = { ...user.profile, ...without({ firstName, lastName, contactInfo }) }
       return { user: publishedUser(await people.changeUser(user.id, { profile, ...without({ email }) }), service) }
@@ -335,7 +331,7 @@ function userRoutes(server: Routes, service: Service): void {
   )
 }
 
-/** The fields that are there. */
+/** Drops undefined fields. */
 function without<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never
 }

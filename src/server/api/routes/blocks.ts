@@ -33,17 +33,17 @@ import {
 } from './common-schemas.ts'
 
 const Archive = Type.Object({
-  data: Type.String({ minLength: 1, description: 'base64 of a tar of the folder' }),
+  data: Type.String({ minLength: 1, description: 'base64 of a tar of the directory' }),
   untrustedFolder: Type.Optional(
     Type.String({
       maxLength: 1024,
-      description: "its name, where it may be a stranger's: NS_E_ISOLATION then says what a person should be asked"
+      description: 'directory name of an untrusted block; fails with NS_E_ISOLATION if it needs approval'
     })
   )
 })
-/** Longest time to store one file of a block, milliseconds. */
+/** Timeout for storing one file of a block. */
 const STORE_MS = 600_000
-/** Largest archive in a request, as base64. Larger blocks are sent file by file, to /blocks. */
+/** Maximum archive size, base64-encoded. Larger blocks are uploaded file by file and pushed to /blocks. */
 const ARCHIVE_BYTES = LIMITS.appArchiveBytes
 const BlockQuery = Type.Object({ ...PageQuery.properties, isPublic: Type.Optional(Type.Boolean()) })
 const BlockPage = Type.Object({ pagination: Pagination }, { additionalProperties: true })
@@ -56,7 +56,7 @@ const BLOCK_ORDERINGS: Orderings<OwnedBlock> = {
 
 const ByTag = Type.Object({ tag: Type.String({ minLength: 1, maxLength: 160 }) })
 
-/** A built-in engine, as if the coordinator's owner had pushed it for all. */
+/** Presents a built-in engine as a public block of the owner. */
 const asPushed = ({ kind: type, name, summary: description }: Engine): OwnedBlock => ({
   tag: name,
   active: true,
@@ -71,7 +71,7 @@ const BUILT_IN: ReadonlyMap<OwnedBlock, Engine> = new Map(
   builtinEngines.list().map(engine => [asPushed(engine), engine])
 )
 
-/** A block as published clients know it. */
+/** A block in ByteNite's format. */
 function publishedBlock(owned: OwnedBlock): object {
   const { tag, active, block, owner, isPublic, createdAt, updatedAt } = owned
   const { manifest, hash } = block
@@ -96,7 +96,7 @@ function publishedBlock(owned: OwnedBlock): object {
     entrypoint: manifest.entrypoint,
     hash: Buffer.from(hash, 'hex').toString('base64'),
     link: '',
-    // published clients know the one as text, the other as a number
+    // ByteNite's `revision` is a string for apps and a number for engines.
     ...(manifest.type === 'app' ? { revision: '1' } : { revision: 1, deletedAt: null }),
     ...(help === undefined ? {} : { platform: 'builtin', help, paramsSchema })
   }
@@ -113,7 +113,7 @@ export const PushedBlockSchema = Type.Object({
   )
 })
 
-/** Stores the files of a folder, and returns its block as it is pushed. */
+/** Stores a block directory's files and returns the block to push. */
 export async function withFilesStored(
   content: ContentAccess,
   user: User,
@@ -133,8 +133,9 @@ export async function withFilesStored(
 }
 
 /**
- * Refuses what "app push" asks about. The page cannot see that itself, as a manifest has many spellings.
- * @param folder its name, which its user has seen
+ * Rejects a block for which `app push` would ask for approval. The dashboard cannot check this itself, because
+ * manifest keys have many spellings.
+ * @param folder the directory name, which the user has seen
  * @throws NS_E_ISOLATION
  */
 async function requireNoQuestion(
@@ -153,9 +154,9 @@ async function requireNoQuestion(
       platform === 'host' &&
       type === 'partitioner' &&
       "could send files of the machine's programs to any worker",
-    // to find out whether it is public can take minutes, and the archives of all users would wait
+    // Checking whether the image is public can take minutes and would block all users' pushes.
     isOpen && platform === 'docker' && `gives any worker the image ${config.container ?? ''}, also if it is not public`,
-    asksFor.length > 0 && `could send away all that it is given, as it asks for ${asksFor.join(' and ')}`
+    asksFor.length > 0 && `could leak its input, as it asks for ${asksFor.join(' and ')}`
   ].filter(deed => deed !== false)
   if (deeds.length > 0)
     throw new NightshiftError('NS_E_ISOLATION', `this ${type} ${deeds.join('; it ')}`, {
@@ -171,7 +172,7 @@ export function blockRoutes(server: Routes, service: Service): void {
     '/blocks',
     {
       schema: {
-        summary: 'Make a block of files that were sent to /v1/computing/content',
+        summary: 'Create a block from files uploaded to /v1/computing/content',
         body: PushedBlockSchema,
         response: Type.Object({ hash: Type.String(), tag: Type.String() })
       }
@@ -240,7 +241,7 @@ function kindRoutes(
       const found = [...(await catalog.list(user)), ...builtin].filter(
         block => isWanted(block) && (query.isPublic === undefined || block.isPublic === query.isPublic)
       )
-      // a member can push a thousand, and a page of the list has no more
+      // Own and owner's blocks first: a member could otherwise fill the whole page (1,000 entries).
       const rankOf = ({ owner }: OwnedBlock): number => ([user.id, OWNER].includes(owner) ? 0 : 1)
       found.sort((a, b) => rankOf(a) - rankOf(b))
       const { items, pagination } = paged(found, query, BLOCK_ORDERINGS)
@@ -261,10 +262,10 @@ function kindRoutes(
     async ({ user, params }) => ({ status: (await find(user, params.tag)).active ? 'active' : 'inactive' })
   )
   for (const [verb, summary, change, isOn] of [
-    ['activate', 'Let jobs use it', 'setActive', true],
-    ['deactivate', 'Let no more jobs use it', 'setActive', false],
+    ['activate', 'Activate it', 'setActive', true],
+    ['deactivate', 'Deactivate it for new jobs', 'setActive', false],
     ['publish', 'Let all users use it', 'setPublic', true],
-    ['unpublish', 'Keep it for yourself', 'setPublic', false]
+    ['unpublish', 'Make it private', 'setPublic', false]
   ] as const)
     server.post(
       `/${kind}/:tag/${verb}`,
@@ -284,9 +285,9 @@ function kindRoutes(
   )
   server.get(
     `/${kind}/:tag/download`,
-    { schema: { summary: 'A tar of its folder, in base64', params: ByTag } },
+    { schema: { summary: 'A tar of its directory, in base64', params: ByTag } },
     async ({ user, params }, reply) => {
-      // each reader has the manifest in memory, indented; those that wait keep nothing of it
+      // An active download holds the formatted manifest in memory; a queued one must not retain the block.
       const { tag, active } = await find(user, params.tag).then(({ tag, active }) => ({ tag, active }))
       const archive = downloads.of(user.id, async function* () {
         yield* blockArchive((await find(user, tag)).block, file => content.read(file.sha256))
@@ -301,7 +302,7 @@ function kindRoutes(
   )
 }
 
-/** An object with a field more, whose content comes in base64. It may have any length. */
+/** Streams a JSON object with one extra base64 field of any length. */
 async function* jsonWith(object: object, field: string, content: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
   const base64 = new StringDecoder('base64')
   yield `${JSON.stringify(object).slice(0, -1)},"${field}":"`

@@ -7,12 +7,12 @@ interface SchemaTypes extends FastifyTypeProvider {
   readonly validator: this['schema'] extends TSchema ? Static<this['schema']> : unknown
 }
 
-/** Where routes are added. What a handler is given has the types that its schemas say. */
+/** A Fastify scope whose handlers are typed from their schemas. */
 export type Routes = FastifyInstance<RawServerDefault, IncomingMessage, ServerResponse, FastifyBaseLogger, SchemaTypes>
 
 /**
- * Begins a group of routes, described under this tag. Their schemas say in `response` only what they return: an object
- * where they say nothing, and every refusal in one shape besides.
+ * Starts a route group under an OpenAPI tag. A route's `response` gives only its success schema (default: any object);
+ * the error schema is added here.
  */
 export function routesAbout(tag: string, scope: FastifyInstance): Routes {
   scope.addHook('onRoute', route => {
@@ -23,12 +23,11 @@ export function routesAbout(tag: string, scope: FastifyInstance): Routes {
   return scope.withTypeProvider<SchemaTypes>()
 }
 
-/** An object with fields that only its reader knows. */
+/** An object with arbitrary fields. */
 export const Free = Type.Object({}, { additionalProperties: true })
 
 export const ById = Type.Object({ id: Type.String({ minLength: 1, maxLength: 256 }) })
 
-/** A time as the API writes it. */
 export const Time = Type.Union([Type.String({ format: 'date-time' }), Type.Null()], { description: 'RFC 3339, UTC' })
 
 export const timeOf = (milliseconds: number | undefined): string | null =>
@@ -48,10 +47,10 @@ export const ErrorSchema = Type.Object(
   { description: 'Why the request was refused' }
 )
 
-/** The answer of requests that return nothing of their own. */
+/** Response of requests that return no data. */
 export const GenericResponse = Type.Object(
   { ok: Type.Boolean(), requestId: Type.String(), message: Type.String(), error: Type.Null() },
-  { description: 'It is done' }
+  { description: 'Success' }
 )
 export const DONE: Static<typeof GenericResponse> = { ok: true, requestId: '', message: '', error: null }
 
@@ -63,10 +62,10 @@ export const Pagination = Type.Object({
 })
 
 const OrderBy = Type.Optional(
-  Type.String({ maxLength: 200, description: 'fields, the first one first', examples: ['createdAt desc'] })
+  Type.String({ maxLength: 200, description: 'sort fields, in order of precedence', examples: ['createdAt desc'] })
 )
 
-/** Query fields of long lists; both published spellings are taken. */
+/** Pagination parameters, in both of ByteNite's spellings. */
 export const PageQuery = Type.Object({
   'pagination.limit': Type.Optional(Type.Integer({ minimum: 0, maximum: 1000 })),
   'pagination.offset': Type.Optional(Type.Integer({ minimum: 0 })),
@@ -75,7 +74,7 @@ export const PageQuery = Type.Object({
   orderBy: OrderBy
 })
 
-/** The same in the body of a request. */
+/** Pagination parameters in a request body. */
 export const PageBody = Type.Object({
   pagination: Type.Optional(
     Type.Object({
@@ -102,7 +101,7 @@ export function paginationOf(
   return { total, offset, hasPrevious: offset > 0, hasNext: offset + limit < total }
 }
 
-/** Cuts a page out of a list that is in memory. */
+/** Sorts and paginates an in-memory list. */
 export function paged<T>(all: readonly T[], query: Static<typeof PageQuery>, orderings: Orderings<T> = {}) {
   const page = pageOf(query)
   const ordering = orderingOf(query.orderBy, orderings)
@@ -110,14 +109,14 @@ export function paged<T>(all: readonly T[], query: Static<typeof PageQuery>, ord
   return { pagination: paginationOf(all.length, page), items: ordered.slice(page.offset, page.offset + page.limit) }
 }
 
-/** Tools take the schema of server-sent events for that of each event. */
+/** OpenAPI tools apply an event stream's schema to each event. */
 const EVENT = {
   type: 'object',
   required: ['data'],
   properties: { id: { type: 'string' }, event: { type: 'string' }, data: { type: 'string' } }
 }
 
-/** The answers of a route that sends something else than one JSON object. */
+/** Response schema for content other than a single JSON object. */
 export function streams(...types: readonly string[]): Record<string, object> {
   const schemaOf = (type: string): object => (type === 'text/event-stream' ? EVENT : { type: 'string' })
   const content = Object.fromEntries(types.map(type => [type, { schema: schemaOf(type) }]))

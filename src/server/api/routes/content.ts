@@ -10,15 +10,15 @@ import { provisionalKey } from '../../../model/pending-hash.ts'
 const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' })
 const ByHash = Type.Object({ sha256: Sha256 })
 const Lent = Type.Object({
-  name: Type.String({ pattern: '^[0-9a-f-]{36}$', description: 'in that folder' }),
-  path: Type.String({ minLength: 1, maxLength: 4096, description: 'as its owner knows it' }),
+  name: Type.String({ pattern: '^[0-9a-f-]{36}$', description: 'file name in that directory' }),
+  path: Type.String({ minLength: 1, maxLength: 4096, description: 'original path' }),
   sha256: Type.Optional({ ...Sha256, description: 'if left out, the answer has a key to name the file by in a job' }),
   size: Type.Integer({ minimum: 1, maximum: LIMITS.inputBytes }),
   changed: Type.String({ pattern: '^[0-9]{1,20}$', description: 'its time of change in nanoseconds' })
 })
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
-/** Files of jobs and blocks by their hash, for clients that send each content once. */
+/** Content-addressed files of jobs and blocks, so that clients upload each only once. */
 export function contentRoutes(server: Routes, { coordinator: { content }, rights }: Service): void {
   server.register(async (scope: Routes) => {
     keepBodies(scope)
@@ -26,7 +26,11 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
       '/content',
       {
         bodyLimit: LIMITS.inputBytes,
-        schema: { summary: 'Store content; answers its hash', consumes: ['application/octet-stream'], response: Stored }
+        schema: {
+          summary: 'Store content and return its hash',
+          consumes: ['application/octet-stream'],
+          response: Stored
+        }
       },
       async request => {
         const expect = request.headers['x-sha256']
@@ -42,7 +46,7 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
     '/content/lent',
     {
       schema: {
-        summary: 'Take a file that its owner has put into the folder "lent" of this coordinator, in place of an upload',
+        summary: 'Register a file from the "lent" directory of this coordinator instead of uploading it',
         body: Lent,
         response: Stored
       }
@@ -56,9 +60,9 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
     '/content/:sha256',
     {
       schema: {
-        summary: 'Whether content is here for you',
+        summary: 'Check whether content exists and is accessible',
         params: ByHash,
-        response: { 200: { description: 'It is' }, 404: { description: 'It is not' } }
+        response: { 200: { description: 'Found' }, 404: { description: 'Not found' } }
       }
     },
     async ({ user, params: { sha256 } }, reply) => {
@@ -92,7 +96,7 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
   )
 }
 
-/** The first byte of a range `bytes=N-`. Any other range gets the whole content, as HTTP allows. */
+/** The offset of a `bytes=N-` range. Other ranges get the full content, as HTTP allows. */
 function startOf(range: string | undefined, size: number): number {
   const match = /^bytes=(\d{1,15})-$/.exec(range ?? '')
   const start = Number(match?.[1] ?? '0')

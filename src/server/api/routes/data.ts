@@ -44,17 +44,17 @@ const WithLinks = Type.Object({
 })
 const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.Optional(Type.Boolean()) })
 
-/** Results and uploads of jobs, and a look at what a data source has. */
+/** Job results, uploads and data source inspection. */
 export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places, coordinator } = service
   const links = fileLinks(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
-  /** Only its id: an answer that waits would keep a job in memory after its removal. */
+  /** Returns only the id, so that a queued response does not retain a removed job. */
   const endedJob = (user: User, id: string): string => {
     const { order, job } = jobList.get(user, id)
     jobList.refuseCommandJob(order.id)
     if (job !== undefined && jobEnded(job.state)) return order.id
-    // published clients ask again as long as the message says this
+    // ByteNite clients poll for as long as they see this message.
     throw new NightshiftError('NS_E_JOB_STATE', `${order.id}: job has not yet been completed`, {
       remedy: 'ask again when it has ended'
     })
@@ -120,7 +120,7 @@ export function dataRoutes(server: Routes, service: Service): void {
     }
   )
 
-  // the signature covers no header: published clients send some, and some send none
+  // The signature covers no headers, because ByteNite clients differ in which they send.
   server.register(async (scope: Routes) => {
     keepBodies(scope)
     scope.head(
@@ -154,19 +154,19 @@ export function dataRoutes(server: Routes, service: Service): void {
     server.route({
       method: ['PATCH', 'POST'],
       url,
-      schema: { hide: !url.startsWith('/jobs/:'), summary: 'Say that the upload is whole', params: ById },
+      schema: { hide: !url.startsWith('/jobs/:'), summary: 'Mark the upload as complete', params: ById },
       handler: async ({ user, params }) => ({
         ok: true,
         size: String(await uploads.size(jobList.get(user, params.id).order.id))
       })
     })
 
-  // the list of a bucket may take 100 MiB
+  // A bucket listing may take 100 MiB.
   const looks = new ReadQueues(2)
   for (const url of ['/datasource/test', '/jobs/datasource/info'])
     server.post(
       url,
-      { schema: { hide: url !== '/datasource/test', summary: 'Look at what is at a data source', body: TestInput } },
+      { schema: { hide: url !== '/datasource/test', summary: 'Inspect a data source', body: TestInput } },
       async ({ user, body: { dataSource, listFiles = false } }, reply) => {
         const { store, name } = await places.open({ id: 'j-'.padEnd(18, 'a'), user: user.id }, dataSource)
         const gone = readerGone(reply)
@@ -200,18 +200,18 @@ interface Folder {
   readonly files: object[]
 }
 
-/** Most folders in one answer: the names of a few files can have millions. */
+/** Per response. A few deep paths can imply millions of directories. */
 const MAX_FOLDERS = 100_000
-/** Most characters in the paths of its files and folders: it is in memory until it is read, and so are seven others. */
+/** Total path length per response. A user can hold eight unread responses in memory. */
 const MAX_PATH_CHARS = 8 * 1024 * 1024
 
-/** The listed files as a tree of folders. */
+/** Builds a directory tree from a file listing. */
 function folderOf(files: readonly RemoteFile[], name: string): Folder {
   const root: Folder = { name, path: '', directories: [], files: [] }
   const folders = new Map([['', root]])
   const tooMuch = (what: string): NightshiftError =>
     new NightshiftError('NS_E_TOO_LARGE', `${name} has ${what}`, {
-      remedy: 'name one of its folders, or ask without "listFiles"'
+      remedy: 'choose a subdirectory, or omit "listFiles"'
     })
   let chars = files.reduce((sum, { path }) => sum + path.length, 0)
   const folderAt = (path: string): Folder => {

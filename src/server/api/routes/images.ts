@@ -10,7 +10,7 @@ import { ReadQueues } from '../user-queues.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../../model/limits.ts'
 
-/** Shortest time between two lines that tell the progress of a pull, milliseconds. */
+/** Minimum interval between progress lines of a pull. */
 const PROGRESS_MS = 500
 
 const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.12-slim'] }) })
@@ -34,11 +34,11 @@ export type ImageView = Static<typeof ImageSchema>
 /** Container images: imported from an archive or pulled from a registry, listed, exported, removed. */
 export function imageRoutes(server: Routes, { coordinator: { images } }: Service): void {
   const admins = { isForAdmins: true }
-  // each takes memory for as long as its registry likes
+  // A slow registry can keep a pull in memory indefinitely.
   const pulls = new ReadQueues(2)
   server.get(
     '/images',
-    { schema: { summary: 'Images that are here', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
+    { schema: { summary: 'Stored images', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
     async () => ({
       images: (await images.list()).map(({ image, origin, usedAt }) => ({ ...viewOf(image), origin, usedAt }))
     })
@@ -57,7 +57,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
           response: ImageSchema
         }
       },
-      // its layers are checked when all has come, and it must end with its key then too
+      // Layers are verified after the upload; revoking the key must abort that phase too.
       async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, readerGone(reply)))
     )
   })
@@ -77,7 +77,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
     {
       bodyLimit: SHORT_BODY_BYTES,
       schema: {
-        summary: 'Pull an image; answers lines of JSON while it comes',
+        summary: 'Pull an image; streams progress as NDJSON',
         body: PullSchema,
         response: streams('application/x-ndjson')
       }
@@ -97,7 +97,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
   )
 }
 
-/** What happens: `{ bytes, total }` while the image comes, at the end `{ image }` or `{ error }`. */
+/** Yields `{ bytes, total }` during the pull, then `{ image }` or `{ error }`. */
 function pull(
   images: ImageLibrary,
   { name, onlyOwn = false }: Static<typeof PullSchema>,

@@ -18,16 +18,16 @@ const TaskQuery = Type.Object({
   state: Type.Optional(Type.String({ maxLength: 64 }))
 })
 
-/** Time between two looks whether the job of a lasting answer is still there, milliseconds. */
+/** Interval at which a stream checks that its job still exists. */
 const LOOK_MS = 2000
 
-/** Below a job that runs or has run: its chunks, tasks, events, logs and receipt. */
+/** Subresources of a started job: chunks, tasks, events, logs and receipt. */
 export function jobDetailRoutes(
   server: Routes,
   { jobList, commands: { history }, coordinator: { jobs, content } }: Service
 ): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
-  /** the whole id of a job that this user may see, and that was run */
+  /** Resolves the full id of a started job that the user may see. */
   const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
     const { order, job } = jobList.get(user, params.id)
     if (job !== undefined) return order.id
@@ -41,7 +41,7 @@ export function jobDetailRoutes(
     jobList.refuseCommandJob(id)
     return id
   }
-  /** Ends a lasting answer once its job is removed: a reader that takes nothing would keep the job in memory. */
+  /** Closes a stream when its job is removed; a stalled reader would otherwise retain the job. */
   const endWithJob = (id: string, { raw }: FastifyReply): void => {
     if (raw.destroyed) return
     const looking = setInterval(() => {
@@ -52,7 +52,7 @@ export function jobDetailRoutes(
 
   server.get(
     '/jobs/:id/explain',
-    { schema: { summary: 'Why the job is where it is', params: ById } },
+    { schema: { summary: 'Explain the state of a job', params: ById } },
     async request => {
       const id = startedJob(request)
       return await sourceOf(id).explain(id)
@@ -60,7 +60,7 @@ export function jobDetailRoutes(
   )
   server.get(
     '/jobs/:id/chunks/:chunk',
-    { schema: { summary: 'One chunk: what its app was given, and what came of it', params: ByChunk } },
+    { schema: { summary: 'Input, attempts and result of one chunk', params: ByChunk } },
     async request => await jobs.chunk(chunkJob(request), request.params.chunk)
   )
   server.get(
@@ -69,7 +69,7 @@ export function jobDetailRoutes(
     async (request, reply) => {
       const { limit = 1000, offset = 0, state } = request.query
       const id = startedJob(request)
-      // what an app said at its end may be in each of them
+      // Each attempt may include the tail of the app's output.
       const text = lists.of(request.user.id, async function* () {
         const { tasks, ...rest } = await sourceOf(id).attempts(id, { limit, offset, state }, readerGone(reply))
         yield* listText(rest, 'tasks', tasks, task => JSON.stringify(task))
@@ -109,7 +109,7 @@ export function jobDetailRoutes(
       schema: {
         summary:
           'The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended',
-        description: 'A chunk comes again when its worker was caught later: the last line of a chunk counts.',
+        description: 'A chunk is repeated if its worker is penalized later: the last line of a chunk counts.',
         params: ById,
         response: streams('application/x-ndjson')
       }

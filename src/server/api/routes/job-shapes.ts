@@ -8,7 +8,7 @@ import { JOB_ID_PATTERN } from '../../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import { Time, timeOf } from './common-schemas.ts'
 
-/** The published name of each state of a job. */
+/** ByteNite's name for each job state. */
 const STATES: Readonly<Record<string, string>> = {
   DRAFT: 'JOB_STATE_NEW',
   SUBMITTED: 'JOB_STATE_STARTED',
@@ -20,11 +20,11 @@ const STATES: Readonly<Record<string, string>> = {
   DELIVERING: 'JOB_STATE_DOWNLOADING',
   COMPLETED: 'JOB_STATE_COMPLETE',
   FAILED: 'JOB_STATE_FAILED',
-  // published clients ask on until they read COMPLETE or FAILED
+  // ByteNite clients poll until they see COMPLETE or FAILED.
   CANCELLED: 'JOB_STATE_FAILED'
 }
 
-/** States of the coordinator that a published or own name stands for. */
+/** The internal states that match a ByteNite or internal state name. */
 export function statesNamed(name: string): readonly string[] {
   const wanted = name.toUpperCase()
   return Object.entries(STATES).flatMap(([own, published]) =>
@@ -138,13 +138,13 @@ export function publishedJob({ order, job, entered = {} }: OrderedJob, uploadUrl
   }
 }
 
-/** Longest text of what a job was made of that news of it repeat, characters. */
+/** Size limit for the immutable fields repeated in each job update. */
 const MOST_REPEATED = 16 * 1024
 const isLong = new WeakMap<Order, boolean>()
 
 /**
- * A job as its news tell of it, without what stays the same since it began where that is long: there is news a few
- * times a second, and each reader has its own in memory.
+ * A job update. Large immutable fields are omitted, since updates go out several times per second and are buffered per
+ * reader.
  */
 export function jobNews(ordered: OrderedJob): Partial<Static<typeof JobSchema>> {
   const { order } = ordered
@@ -167,7 +167,7 @@ function shownLocation(location: Order['dataSource'], tempUrl?: string): Static<
 }
 
 type Settings = (typeof SubmissionSchema.properties.config)['properties']
-/** A setting that a request leaves out comes from the template, so no default fills it in. */
+/** Schema defaults are stripped, so that omitted settings come from the template. */
 const settings = Object.fromEntries(
   Object.entries<TSchema>(SubmissionSchema.properties.config.properties).map(([name, { default: _, ...schema }]) => [
     name,
@@ -181,7 +181,7 @@ const Config = Type.Object(
   },
   {
     description:
-      'Limits and wishes. Times are seconds, amounts are ByteChips in decimal text; ' +
+      'Limits and preferences. Times are seconds, amounts are ByteChips in decimal text; ' +
       '"nightshift job run --help" explains each'
   }
 )
@@ -213,8 +213,8 @@ const jobFields = {
   ),
   config: Type.Optional(Config)
 }
-/** Changes to a job that does not run yet. */
-export const JobChange = Type.Object(jobFields, { description: 'What a job is' })
+/** Changes to a draft. */
+export const JobChange = Type.Object(jobFields, { description: 'Job definition' })
 
 export const JobInput = Type.Object(
   {
@@ -223,12 +223,12 @@ export const JobInput = Type.Object(
       Type.String({
         pattern: `${JOB_ID_PATTERN.source}|^$`,
         examples: ['j-abcdefghijklmnop'],
-        description: 'an id of your own: sent again, the request makes no second job'
+        description: 'client-chosen id, which makes the request idempotent'
       })
     ),
     run: Type.Optional(Type.Boolean({ description: 'run it at once; default: it waits for /jobs/{id}/run' }))
   },
-  { description: 'A job to be made' }
+  { description: 'A job to create' }
 )
 
 export const PlanInput = Type.Object({
@@ -238,7 +238,7 @@ export const PlanInput = Type.Object({
   )
 })
 
-/** A configuration, flat or below `config`: published clients send both. */
+/** ByteNite clients send settings either flat or under `config`. */
 export const ConfigInput = Type.Object({ ...Config.properties, config: Type.Optional(Config) })
 
 export function configOf({ config, ...flat }: Static<typeof ConfigInput>): Record<string, unknown> {
@@ -247,8 +247,8 @@ export function configOf({ config, ...flat }: Static<typeof ConfigInput>): Recor
 }
 
 /**
- * What a request wants to be changed. Empty fields are those that a published client did not fill in. Others that it
- * may send, such as a user, are nothing it decides.
+ * Extracts the requested changes. Drops empty fields, which ByteNite clients send for unset values, and fields that a
+ * client must not set, such as the user.
  */
 export function changeOf(input: Static<typeof JobChange>): OrderChange {
   const { config, ...rest } = input

@@ -44,7 +44,7 @@ import { fileLinks } from './links.ts'
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
 const JobPage = Type.Object({ pagination: Pagination, data: Type.Array(ListedJob) })
-/** An administrator's list has the jobs of all: one member could make it too long to be read. */
+/** Administrators list all users' jobs, so one member could make the response too large to read. */
 const Brief = Type.Optional(Type.Boolean({ description: 'leaves out long parameters and settings' }))
 const JobQuery = Type.Object({
   ...PageQuery.properties,
@@ -60,13 +60,13 @@ const Filter = Type.Object({
   )
 })
 
-/** Published clients write either. */
+/** ByteNite clients send either field. */
 const NewName = Type.Object({
   name: Type.Optional(Type.String({ maxLength: 200 })),
   jobName: Type.Optional(Type.String({ maxLength: 200 }))
 })
 const Retry = Type.Object({
-  app: Type.Optional(Type.String({ maxLength: 160, description: 'a mended app; chunks that are done are kept' })),
+  app: Type.Optional(Type.String({ maxLength: 160, description: 'a fixed app; chunks that are done are kept' })),
   assembler: Type.Optional(Type.String({ maxLength: 160, description: 'another built-in assembler' })),
   params: Type.Optional(
     Type.Object(
@@ -76,13 +76,13 @@ const Retry = Type.Object({
   )
 })
 
-/** Jobs: to make, run, change and find them. */
+/** Routes that create, run, change and list jobs. */
 export function jobRoutes(server: Routes, service: Service): void {
   const { orders, jobList, people, commands } = service
   const links = fileLinks(service)
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
-  /** Each job is looked up when its turn comes: a list that waits for its reader would keep removed ones in memory. */
+  /** Looks jobs up lazily, so that a stalled response does not retain removed ones. */
   const textsOf = function* (user: User, { ids, sizes, brief }: FoundJobs): Generator<string> {
     const textOf = (id: string): string => {
       const { job, ...rest } = jobList.get(user, id)
@@ -93,7 +93,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     for (const id of ids) if (jobList.isVisible(user, id)) yield textOf(id)
   }
   const sendList = async (out: FastifyReply, user: User, page: Page, found: FoundJobs): Promise<FastifyReply> => {
-    // all that a user's jobs were given may be in it
+    // The list may include the parameters of all the user's jobs.
     const text = lists.of(user.id, async function* () {
       yield* listText({ pagination: paginationOf(found.total, page) }, 'data', textsOf(user, found), job => job)
     })
@@ -107,13 +107,10 @@ export function jobRoutes(server: Routes, service: Service): void {
     '/jobs',
     {
       schema: {
-        summary: 'Make a job',
+        summary: 'Create a job',
         headers: Type.Object({
           'idempotency-key': Type.Optional(
-            Type.String({
-              maxLength: 200,
-              description: 'sent again with the same one, the request makes no second job'
-            })
+            Type.String({ maxLength: 200, description: 'repeating a request with the same key creates no second job' })
           )
         }),
         body: JobInput,
@@ -130,7 +127,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/plan',
-    { schema: { summary: 'What a job would cost and take; nothing is started or stored', body: PlanInput } },
+    { schema: { summary: 'Estimate cost and duration; nothing is started or stored', body: PlanInput } },
     async ({ user, body: { chunks, ...job } }, out) => await orders.plan(user, changeOf(job), chunks, readerGone(out))
   )
   server.get(
@@ -157,7 +154,7 @@ export function jobRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/jobs/runningTasks',
-    { schema: { summary: 'Tasks that machines have at the moment', body: PageBody } },
+    { schema: { summary: 'Running tasks', body: PageBody } },
     async ({ user, body }) => {
       const { items, pagination } = paged(jobList.running(user), body.pagination ?? {})
       return { pagination, tasks: items }
@@ -175,7 +172,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     reply(request, jobList.get(request.user, request.params.id))
   )
 
-  // the published verbs, with the id before or after them, as PATCH or POST
+  // ByteNite's action routes: the id before or after the verb, with PATCH or POST.
   const verb = <Body>(
     name: string,
     schema: FastifySchema,
@@ -202,7 +199,7 @@ export function jobRoutes(server: Routes, service: Service): void {
       const { user, params } = request
       return reply(request, await orders.change(user, params.id, changeIn(request.body), people.rightOf(request)))
     })
-  change('datasource', 'Change where the data is', JobChange, changeOf)
+  change('datasource', 'Change the data source or destination', JobChange, changeOf)
   change('jobname', 'Change the name', NewName, ({ name, jobName = '' }) => ({ name: name ?? jobName }))
   change('params', 'Change parameters', Free, params => ({ params }))
   change('configs', 'Change the configuration', ConfigInput, config => ({ config: configOf(config) }))

@@ -31,7 +31,7 @@ export function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Servic
   }))
   server.post(
     '/topup',
-    { schema: { summary: 'Put new ByteChips into the purse of a user', body: TopUp } },
+    { schema: { summary: 'Issue ByteChips to the account of a user', body: TopUp } },
     async ({ body, headers }) =>
       await ledger.topUp(body.amount, { user: body.userId, key: headers['idempotency-key']?.toString().slice(0, 200) })
   )
@@ -77,7 +77,7 @@ export function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Servic
   )
   server.post(
     '/adopt_receipts',
-    { schema: { summary: 'Book what workers hold receipts for and this ledger has lost' } },
+    { schema: { summary: 'Restore lost payments from the receipts that workers hold' } },
     async () => ({ adopted: await ledger.adoptReceipts() })
   )
 }

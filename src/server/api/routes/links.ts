@@ -4,22 +4,22 @@ import type { FileRef } from '../../../model/files.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 
-/** How long a link to upload or to download works, milliseconds. */
+/** Lifetime of a signed URL. */
 const LINK_MS = 48 * 3_600_000
 
 export interface Signed {
-  /** the user who asked for it */
+  /** the user it was issued to */
   readonly by: string
-  /** the API key that they asked with, whose end is also its own */
+  /** the API key it was issued with; the URL is valid only as long as the key */
   readonly keyId?: string
   readonly until: number
   readonly signature: string
   readonly sha256?: string
 }
 
-/** Addresses that need no header: the signature in them allows one thing, for a while. */
+/** Signed URLs, which grant temporary access to one resource without a token. */
 export function fileLinks({ key, people, jobList }: Service) {
-  /** Users choose ids: that of a deleted draft can be another user's by now. Input comes from a job's own user. */
+  /** Clients choose job ids, so a deleted draft's id may now be another user's. Only a job's user may upload. */
   const mayUse = (user: User, { method, params }: FastifyRequest): boolean => {
     const { id } = params as { readonly id: string }
     const whose = jobList.order(id)?.user ?? user.id
@@ -34,16 +34,16 @@ export function fileLinks({ key, people, jobList }: Service) {
     return `${request.protocol}://${request.host}${path}?${who}&until=${until}&signature=${signature}${content}`
   }
   return {
-    /** where the input file of a job is sent with PUT */
+    /** URL to PUT a job's input file to */
     upload: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/uploads/${jobId}`),
-    /** where an output file of a job is read; it says which content that is, so that no list must be searched for it */
+    /** URL of an output file; it carries the content hash, which saves a search of the output list */
     download: (request: FastifyRequest, jobId: string, { path, sha256 }: FileRef) =>
       make(request, `/v1/computing/files/${jobId}/${path.split('/').map(encodeURIComponent).join('/')}`, sha256),
-    /** where all output files of a job are read as one zip archive */
+    /** URL of a zip archive of all output files */
     archive: (request: FastifyRequest, jobId: string) => make(request, `/v1/computing/archives/${jobId}`),
     /**
-     * Says who asked for a link.
-     * @throws NS_E_UNAUTHORIZED when the address was changed, its time is over, or its user has lost the right
+     * Verifies a signed URL and returns its user.
+     * @throws NS_E_UNAUTHORIZED if it was altered or has expired, or its user has lost access
      */
     check: (request: FastifyRequest, link: Signed): { readonly user: User; readonly keyId: string | undefined } => {
       const { by, keyId, until, signature } = link
@@ -51,8 +51,8 @@ export function fileLinks({ key, people, jobList }: Service) {
       const isValid = until > Date.now() && key.isSigned(signedText(path, link), signature)
       const user = isValid ? people.user(by) : undefined
       if (user !== undefined && people.isStill(user, keyId) && mayUse(user, request)) return { user, keyId }
-      throw new NightshiftError('NS_E_UNAUTHORIZED', 'this link is not valid, or not any more', {
-        remedy: 'ask for the job again: its answer has a new link'
+      throw new NightshiftError('NS_E_UNAUTHORIZED', 'this signed URL is invalid or has expired', {
+        remedy: 'fetch the job again to get a new URL'
       })
     }
   }

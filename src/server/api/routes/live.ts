@@ -7,7 +7,7 @@ import { streams, type Routes } from './common-schemas.ts'
 
 const LiveQuery = Type.Object({ job: Type.Optional(Type.String({ maxLength: 64 })) })
 
-/** All that moves, in one answer: a browser allows a page few lasting connections. */
+/** Multiplexes all live updates into one stream, because browsers limit connections per origin. */
 export function liveRoutes(server: Routes, service: Service): void {
   const feed = new LiveFeed(service)
   server.get(

@@ -25,7 +25,7 @@ const Logs = Type.Object({
   taskrunner: Type.Record(Type.String(), Type.Object({ logs: Type.Array(Log) }))
 })
 
-/** What the blocks of a job printed. */
+/** Log search across a job's blocks. */
 export function logRoutes(server: Routes, { jobList, coordinator, commands }: Service): void {
   server.post(
     '/logs',
@@ -51,7 +51,7 @@ export function logRoutes(server: Routes, { jobList, coordinator, commands }: Se
         if (!log.log.includes(text)) continue
         if (service === 'taskrunner') (found.taskrunner[task] ??= { logs: [] }).logs.push(log)
         else found[service as 'partitioner' | 'assembler'].push(log)
-        // a character may take six in the answer
+        // JSON escaping can expand a character sixfold.
         chars += JSON.stringify(log.log).length
         if (++count >= MAX_LOGS || chars >= MAX_CHARS) break
       }
@@ -60,7 +60,7 @@ export function logRoutes(server: Routes, { jobList, coordinator, commands }: Se
   )
 }
 
-/** Most log lines in one answer, and characters: one user may have several answers in memory, and read none. */
+/** Limits per response; a user may hold several unread responses in memory. */
 const MAX_LOGS = 10_000
 const MAX_CHARS = 4 * 1024 * 1024
 

@@ -3,7 +3,7 @@ import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 
-/** A code lasts for an hour unless something else is asked for. */
+/** Default lifetime of a join code. */
 const JOIN_CODE_MS = 3_600_000
 
 const JoinCodeRequest = Type.Object(
@@ -26,21 +26,21 @@ const JoinCodeAnswer = Type.Object({
 export function machineRoutes(server: Routes, { coordinator, joinCodes }: Service): void {
   const about = (summary: string) => ({ schema: { summary } })
   const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
-  /** Evidence names results by their hashes, against which guesses can be tried: it is for the job's user alone. */
+  /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
   const mayBeSeenBy =
     ({ id, role }: User) =>
     ({ jobId }: { readonly jobId: string }): boolean =>
       role === 'admin' || (coordinator.jobs.has(jobId) && coordinator.jobs.submitted(jobId).user === id)
   server.get('/status', about('The coordinator'), async () => coordinator.status())
   server.get('/reachability', about('Whether other machines can reach it'), async () => coordinator.reachability())
-  server.get('/peers', about('Peers that it tells others about'), async () => ({ peers: coordinator.introductions() }))
+  server.get('/peers', about('Advertised peers'), async () => ({ peers: coordinator.introductions() }))
   server.get('/machines', about('Workers'), async () => ({ machines: coordinator.workers() }))
-  server.get('/machines/:id', aboutOne('One worker, with all that is held against it'), async ({ params, user }) => {
+  server.get('/machines/:id', aboutOne('One worker, with its incidents'), async ({ params, user }) => {
     const found = coordinator.worker(params.id)
     if (found === undefined || user.role === 'admin') return found
     const { machine, incidents, evidence } = found
     const isShown = mayBeSeenBy(user)
-    // its figures by app name the apps of all users
+    // Per-app counts would reveal other users' app names.
     return { machine, passes: {}, incidents: incidents.filter(isShown), evidence: evidence.filter(isShown) }
   })
   for (const [method, isOwn] of [
@@ -51,17 +51,17 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes }: Servic
       method,
       url: '/machines/:id/own',
       config: { isForAdmins: true },
-      ...aboutOne(isOwn ? 'Count a worker among your own machines' : 'Count it no more among your own machines'),
+      ...aboutOne(isOwn ? 'Mark a worker as your own' : 'Unmark a worker as your own'),
       handler: async ({ params }) => await coordinator.setOwnMachine(params.id, isOwn)
     })
   server.put(
     '/machines/:id/dismissed',
-    { config: { isForAdmins: true }, schema: { summary: 'Give a worker no more work', params: ById, body: Dismissal } },
+    { config: { isForAdmins: true }, schema: { summary: 'Dismiss a worker', params: ById, body: Dismissal } },
     async ({ params, body }) => await coordinator.dismiss(params.id, true, body.atOnce)
   )
   server.delete(
     '/machines/:id/dismissed',
-    { config: { isForAdmins: true }, ...aboutOne('Give a worker work again') },
+    { config: { isForAdmins: true }, ...aboutOne('Reinstate a dismissed worker') },
     async ({ params }) => await coordinator.dismiss(params.id, false)
   )
   server.post(

@@ -5,7 +5,7 @@ import { OwnerSettingsSchema } from '../../../model/owner-rules.ts'
 import { readOwnerRules, writeOwnerSettings, writtenSettings } from '../../../node/owner-watch.ts'
 import type { WorkerNode } from '../../../node/worker-node.ts'
 
-/** What the owner of a machine allows, and what came of each day. */
+/** A worker's owner settings and daily statistics. */
 export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
   const file = (): string => {
     if (node.ownerFile !== undefined) return node.ownerFile
@@ -19,7 +19,7 @@ export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
     settings: await writtenSettings(file()),
     rules: await readOwnerRules(file())
   }))
-  /** Replaces them whole; a running worker follows within two seconds. */
+  /** Replaces all settings; a running worker applies them within two seconds. */
   server.put<{ Body: object }>('/v1/owner/settings', { schema: { body: OwnerSettingsSchema } }, async ({ body }) => ({
     settings: body,
     rules: await writeOwnerSettings(file(), body as object)

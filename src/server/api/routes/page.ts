@@ -6,14 +6,13 @@ import files from '@fastify/static'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { PROGRAM_FOLDER } from '../../../util/program-files.ts'
 
-/** Where the build puts the page. */
 const BUILT = join(PROGRAM_FOLDER, 'dist/dashboard')
-/** The first part of each address of the page. The page itself finds out what to show. */
+/** Top-level dashboard paths. Routing happens in the client. */
 const PAGES = ['jobs', 'new', 'map', 'apps', 'machines', 'people', 'wallet', 'settings']
 
 /**
- * Serves the page of a node. It loads nothing from elsewhere, and runs no script but its own: names, logs and results
- * come from strangers.
+ * Serves the dashboard. Its CSP forbids external resources and inline scripts, because names, logs and results are
+ * untrusted.
  */
 export function pageRoutes(server: FastifyInstance, role: 'coordinator' | 'worker'): void {
   const open = { config: { isPublic: true }, schema: { hide: true } }
@@ -22,7 +21,7 @@ export function pageRoutes(server: FastifyInstance, role: 'coordinator' | 'worke
     prefix: '/assets/',
     decorateReply: false,
     preCompressed: true,
-    // a changed file has another name
+    // File names contain a content hash.
     immutable: true,
     maxAge: 31_536_000_000
   })
@@ -30,7 +29,7 @@ export function pageRoutes(server: FastifyInstance, role: 'coordinator' | 'worke
     server.get(url, open, async (_, reply) => await sendPage(reply, role))
 }
 
-/** Whether somebody typed the address into a browser; programs ask below /v1. */
+/** Whether this is a browser navigation rather than an API call. */
 export const isTyped = ({ method, url, headers }: FastifyRequest): boolean =>
   method === 'GET' && !url.startsWith('/v1/') && headers.accept?.includes('text/html') === true
 
@@ -50,13 +49,13 @@ export async function sendPage(reply: FastifyReply, role: 'coordinator' | 'worke
     .send(text)
 }
 
-/** The address for programs, where the page was asked at a port that ends with the node; else empty. */
+/** The stable API URL if the dashboard was requested on its ephemeral port; otherwise empty. */
 function lastingUrl({ server, request }: FastifyReply): string {
   const { port } = (server.server.address() ?? {}) as Partial<AddressInfo>
   return port === request.socket.localPort ? '' : `http://127.0.0.1:${port}`
 }
 
-/** Styles are made while the page runs, so they carry a number that only this answer has. */
+/** The Content Security Policy. Styles are generated at run time, so they need a per-response nonce. */
 const policy = (nonce: string): string =>
   [
     "default-src 'none'",

@@ -7,11 +7,11 @@ import { withFilesStored } from './blocks.ts'
 import { JobReply, jobReply } from './job-shapes.ts'
 import type { Routes } from './common-schemas.ts'
 
-/** Tiles a side: enough to see machines share them, few enough to be done in a minute on one. */
+/** Tiles per side: enough to spread across machines, few enough for one to finish in a minute. */
 const TILES = 5
 const BLOCKS = ['mandelbrot-tile', 'png-mosaic']
 
-/** A job to begin with: it needs no input, runs on any machine, and ends with a picture. */
+/** A sample job that needs no input, runs on any machine and renders an image. */
 export function sampleRoutes(server: Routes, { coordinator, orders, people }: Service): void {
   const push = async (user: User, name: string): Promise<string> => {
     const block = await withFilesStored(
@@ -23,7 +23,7 @@ export function sampleRoutes(server: Routes, { coordinator, orders, people }: Se
   }
   server.post(
     '/sample',
-    { schema: { summary: 'Run a sample job that paints a picture', response: JobReply } },
+    { schema: { summary: 'Run a sample job that renders an image', response: JobReply } },
     async ({ user, keyId }) => {
       const [app = '', assembler = ''] = await Promise.all(BLOCKS.map(async name => await push(user, name)))
       const side = Array.from({ length: TILES }, (_, i) => i)

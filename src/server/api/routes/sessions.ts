@@ -6,17 +6,17 @@ import type { Sessions } from '../../service/sessions.ts'
 import type { Session } from '../../service/records.ts'
 import { DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
 
-/** The header with the secret that only the page itself has; other sites cannot send it either. */
+/** Carries the session's second secret, which only the dashboard's origin can read or send (CSRF protection). */
 const PROOF_HEADER = 'x-nightshift-page'
 
-/** Who may sign in to the page of a node. */
+/** Authentication hooks for a node's dashboard. */
 export interface PageAccess {
   readonly sessions: Sessions
-  /** names the node, so that the pages of two nodes of one machine do not end each other's sessions */
+  /** part of the cookie name, so that two nodes on one machine keep separate sessions */
   readonly nodeId: string
-  /** whom a request speaks for, which asks for a link */
+  /** the user who requests a sign-in link */
   readonly whoAsks: (request: FastifyRequest) => { readonly userId: string; readonly keyId?: string }
-  /** false for the session of one who may not sign in any more */
+  /** false once the session's user has lost access */
   readonly isStill: (session: Session) => boolean
   /** @throws NS_E_UNAUTHORIZED */
   readonly userOfKey?: (apiKey: string) => { readonly userId: string; readonly keyId: string }
@@ -25,19 +25,19 @@ export interface PageAccess {
 const cookieName = ({ nodeId }: PageAccess): string => `nightshift-${nodeId.slice(-12)}`
 
 /**
- * The session of a request, if it has one.
- * @throws NS_E_FORBIDDEN when another page sent it
+ * Returns the request's session, if any.
+ * @throws NS_E_FORBIDDEN for a cross-origin request
  */
 export function sessionOf(request: FastifyRequest, access: PageAccess): Session | undefined {
   const proof = request.headers[PROOF_HEADER]
-  // ours needs no decoding, and each of thousands of broken ones would cost an error
+  // Our cookie needs no decoding, and thousands of malformed ones would each cost an exception.
   const cookie = parseCookie(request.headers.cookie ?? '', { decode: text => text })[cookieName(access)]
   if (typeof proof !== 'string' || cookie === undefined) return undefined
   requireOwnOrigin(request)
   return access.sessions.find(cookie, proof)
 }
 
-/** Browsers say which page a request comes from. */
+/** Rejects cross-origin browser requests. */
 function requireOwnOrigin(request: FastifyRequest): void {
   const { origin, 'sec-fetch-site': site } = request.headers
   const own = `${request.protocol}://${request.host}`
@@ -58,14 +58,14 @@ const Signed = Type.Object({
 })
 const LinkReply = Type.Object({ url: Type.String({ description: 'signs one browser in, once' }), expiresAt: Time })
 
-/** How browsers sign in to the page: with a link that works once, or with an API key. */
+/** Dashboard sign-in, with a one-time link or an API key. */
 export function pageSessionRoutes(server: Routes, access: PageAccess): void {
   server.post(
     '/page_link',
-    { schema: { summary: 'Make a link that opens the page, signed in as you', response: LinkReply } },
+    { schema: { summary: 'Create a one-time sign-in link for the dashboard', response: LinkReply } },
     async request => {
       const { code, endsAt } = access.sessions.link(access.whoAsks(request))
-      // the part after # is not sent to servers, so no log has it
+      // URL fragments are not sent to servers, so the code stays out of logs.
       return { url: `${request.protocol}://${request.host}/#link=${code}`, expiresAt: timeOf(endsAt) }
     }
   )
@@ -99,16 +99,16 @@ async function signIn(request: FastifyRequest, access: PageAccess) {
   const given = request.body as { readonly link?: unknown; readonly apiKey: string }
   const { sessions, userOfKey } = access
   const isSecure = request.protocol === 'https'
-  // beside an API key the schema lets any value pass as a link
+  // If `apiKey` is present, the schema does not validate `link`.
   if (typeof given.link === 'string') {
-    // not by the cookie: a page at any port of the machine, or of the same domain, can spoil that
+    // Not by cookie: a page on any port of this host, or in the same domain, can overwrite it.
     const present = sessions.withProof(String(request.headers[PROOF_HEADER]))
     const isPresent = present !== undefined && access.isStill(present)
     return await sessions.openLink(given.link, isSecure, isPresent ? present.userId : undefined)
   }
   if (userOfKey === undefined)
     throw new NightshiftError('NS_E_UNAUTHORIZED', 'a worker has no API keys', {
-      remedy: 'open its page with "nightshift open --worker"'
+      remedy: 'open its dashboard with "nightshift open --worker"'
     })
   return await sessions.begin(userOfKey(given.apiKey), isSecure)
 }

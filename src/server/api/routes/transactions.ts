@@ -3,7 +3,7 @@ import type { LedgerAccess } from '../../../coordinator/access/ledger.ts'
 import { escrowAccount, userAccount } from '../../../billing/ledger/accounts.ts'
 import type { Orderings } from '../../service/sorting.ts'
 
-/** Newest entries of the ledger that are looked at. */
+/** Only this many of the newest ledger entries are read. */
 const MAX_ENTRIES = 10_000
 
 const Entity = { type: Type.String(), id: Type.String(), name: Type.String() }
@@ -31,9 +31,9 @@ export const Transaction = Type.Object(
     transactionData: Type.String(),
     hash: Type.String(),
     description: Type.String(),
-    balance: Type.Number({ description: 'ByteChips in the purse after it' })
+    balance: Type.Number({ description: 'ByteChips in the account after it' })
   },
-  { description: 'ByteChips that came or went' }
+  { description: 'A transfer of ByteChips' }
 )
 
 export type TransactionView = Static<typeof Transaction>
@@ -119,14 +119,14 @@ async function transfersOf(ledger: LedgerAccess, own: string): Promise<readonly 
         description: note,
         balance
       })
-      // the list goes back in time
+      // Entries are newest first.
       balance = rounded(credit === own ? balance - amount : balance + amount)
     }
   }
   return found
 }
 
-/** Without the dust of sums of decimal fractions. */
+/** Removes floating-point error. */
 const rounded = (byc: number): number => Math.round(byc * 1e9) / 1e9
 
 export function csvOf(transactions: readonly TransactionView[]): string {
@@ -148,7 +148,7 @@ export function csvOf(transactions: readonly TransactionView[]): string {
   return ['id,time,from,to,amount,type,job,notes,balance', ...rows, ''].join('\r\n')
 }
 
-/** A field that a spreadsheet shows as text, whatever it begins with. */
+/** Quotes a CSV field and guards against formula injection. */
 function csvField(value: string | number): string {
   const text = String(value)
   const safe = typeof value === 'string' && /^[=+@\t-]/.test(text) ? `'${text}` : text

@@ -28,7 +28,7 @@ const Filter = Type.Object({
   to: Type.Optional(Type.String({ format: 'date-time' }))
 })
 
-/** Who pays for jobs. Amounts are ByteChips. */
+/** Balances, transactions and coupons. Amounts are ByteChips. */
 export function walletRoutes(server: Routes, service: Service): void {
   const { ledger } = service.coordinator
   balanceRoute(server, service)
@@ -48,7 +48,7 @@ export function walletRoutes(server: Routes, service: Service): void {
   )
   server.post(
     '/transactions/filter',
-    { schema: { summary: 'Some of your transactions', body: Filter, response: TransactionPage } },
+    { schema: { summary: 'Filter your transactions', body: Filter, response: TransactionPage } },
     async ({ user, body: { pagination: page = {}, orderBy, transactionType, jobId, from, to, net } }) => {
       const found = (await transactionsOf(ledger, user.id, net)).filter(
         row =>
@@ -76,11 +76,11 @@ export function walletRoutes(server: Routes, service: Service): void {
   couponRoutes(server, service)
 }
 
-/** Published clients ask for it below `/customer/wallet` too. */
+/** ByteNite clients also request this under `/customer/wallet`. */
 export function balanceRoute(server: Routes, { coordinator: { ledger } }: Service, url = '/balance'): void {
   server.get(
     url,
-    { schema: { hide: url !== '/balance', summary: 'What you have', response: Balance } },
+    { schema: { hide: url !== '/balance', summary: 'Your balance', response: Balance } },
     async ({ user }) => {
       const accountId = userAccount(user.id)
       const account = ledger.account(accountId)
@@ -113,7 +113,7 @@ const NewRate = Type.Object({
 function rateRoutes(server: Routes, { coupons }: Service): void {
   server.get(
     '/exchange_rate',
-    { schema: { summary: 'ByteChips for money', querystring: RateQuery, response: Rate } },
+    { schema: { summary: 'The exchange rate', querystring: RateQuery, response: Rate } },
     async ({ query: { currency, currencyAmount = 1 } }) => {
       const rate = await coupons.rate()
       if (rate === undefined || (currency ?? rate.currency).toUpperCase() !== rate.currency)
@@ -168,10 +168,10 @@ const publishedCoupon = ({
 const NewCoupon = Type.Object({
   amount: Type.String({ pattern: BYC_PATTERN.source, description: 'ByteChips', examples: ['100'] }),
   expiresIn: Type.Optional(
-    Type.Number({ exclusiveMinimum: 0, maximum: 1e9, description: 'seconds; without it the coupon does not end' })
+    Type.Number({ exclusiveMinimum: 0, maximum: 1e9, description: 'seconds; default: never expires' })
   )
 })
-/** The published name of the field is not known, so each that clients could use is taken. */
+/** ByteNite's name for this field is unknown, so all plausible ones are accepted. */
 const Code = Type.Optional(Type.String({ minLength: 1, maxLength: 100 }))
 const Redeem = Type.Object({ couponCode: Code, coupon: Code, code: Code })
 const Redeemed = Type.Object({
@@ -186,10 +186,7 @@ function couponRoutes(server: Routes, { coupons }: Service): void {
   const admins = { isForAdmins: true }
   server.post(
     '/redeem_coupon',
-    {
-      config: { rateLimit: { max: 30 } },
-      schema: { summary: 'Put the ByteChips of a coupon into your purse', body: Redeem, response: Redeemed }
-    },
+    { config: { rateLimit: { max: 30 } }, schema: { summary: 'Redeem a coupon', body: Redeem, response: Redeemed } },
     async ({ user, body: { couponCode, coupon, code } }) => {
       const { amount } = await coupons.redeem(user.id, couponCode ?? coupon ?? code ?? '')
       return { ok: true, requestId: '', message: `${amount} ByteChips were added`, error: null, amount: Number(amount) }
@@ -200,7 +197,7 @@ function couponRoutes(server: Routes, { coupons }: Service): void {
     {
       config: admins,
       schema: {
-        summary: 'Make a coupon. Its code is shown only here',
+        summary: 'Create a coupon. Its code is shown only here',
         body: NewCoupon,
         response: Type.Object({ code: Type.String(), coupon: CouponSchema })
       }

@@ -11,7 +11,7 @@ const Events = Type.Array(Type.Unsafe<WebhookEvent>({ type: 'string', enum: [...
 const USUAL_EVENTS: readonly WebhookEvent[] = ['job.completed', 'job.failed', 'job.aborted']
 const NewWebhook = Type.Object({
   url: Type.String({ minLength: 1, maxLength: 2000, examples: ['https://example.org/jobs'] }),
-  events: Type.Optional({ ...Events, description: 'default: the ends of jobs' } as typeof Events)
+  events: Type.Optional({ ...Events, description: 'default: completed, failed and aborted' } as typeof Events)
 })
 const WebhookSchema = Type.Object({
   id: Type.String(),
@@ -30,7 +30,6 @@ const published = ({ id, url, events, createdAt, lastError = '' }: Webhook): Sta
   lastError
 })
 
-/** Addresses that are told when a user's jobs change. */
 export function webhookRoutes(server: Routes, { webhooks }: Service): void {
   server.get(
     '/webhooks',
@@ -41,7 +40,7 @@ export function webhookRoutes(server: Routes, { webhooks }: Service): void {
     '/webhooks',
     {
       schema: {
-        summary: 'Have an address told of your jobs. The secret that signs the messages is shown only here',
+        summary: 'Create a webhook. Its signing secret is shown only here',
         body: NewWebhook,
         response: Type.Object({ webhook: WebhookSchema, secret: Type.String() })
       }
@@ -53,7 +52,7 @@ export function webhookRoutes(server: Routes, { webhooks }: Service): void {
   )
   server.post(
     '/webhooks/:id/test',
-    { schema: { summary: 'Send a message now, and see whether it arrives', params: ById, response: GenericResponse } },
+    { schema: { summary: 'Send a test event', params: ById, response: GenericResponse } },
     async ({ user, params }) => {
       await webhooks.test(user.id, params.id)
       return DONE
