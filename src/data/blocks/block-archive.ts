@@ -15,21 +15,21 @@ import { removeFolder } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { BUNDLE_LIMITS } from './block-folder.ts'
 
-/** Names that tools of some systems add beside the files. */
+/** Metadata entries added by macOS and pax archivers. */
 const IGNORED = /(^|\/)(\._|\.DS_Store$|PaxHeader)/
 
-/** What a folder takes of the disk, bytes, and how many are in each other. A small archive can name millions. */
+/** Disk usage per directory, and the nesting limit. A small archive can name millions of directories. */
 const [FOLDER_BYTES, MAX_DEPTH] = [4096, 64]
-/** As many as a worker takes, with app/ and the one around it. */
+/** The worker's limit, plus app/ and its parent. */
 const MOST_FOLDERS = BUNDLE_LIMITS.files + 2
 
-/** Small archives of many senders may unpack to more than the disk has. */
+/** Concurrent decompression bombs could fill the disk. */
 const oneAtATime = pLimit(1)
 
 /**
- * Unpacks a tar of a block's folder, gzipped or not, and gives the folder to `use`; then it is removed.
- * @param gone aborts when its sender has gone: a small one can take minutes, and those of all users wait for it
- * @throws NS_E_BLOCK_INVALID when it is no tar, NS_E_PATH_UNSAFE, NS_E_TOO_LARGE, NS_E_DISK
+ * Unpacks a block tarball (optionally gzipped) into a temporary directory for the duration of `use`.
+ * @param gone aborts when the sender disconnects; unpacking can take minutes and blocks other uploads
+ * @throws NS_E_BLOCK_INVALID if it is not a tar, NS_E_PATH_UNSAFE, NS_E_TOO_LARGE, NS_E_DISK
  */
 export async function withBlockArchive<T>(
   archive: Uint8Array,
@@ -52,12 +52,12 @@ async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promis
   }
 }
 
-/** A small archive may unpack to years of nothing. */
+/** Guards against decompression bombs. */
 async function* bounded(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let size = 0
   for await (const part of data) {
     size += part.length
-    // each file has a header
+    // doubled to allow for tar headers
     if (size > 2 * BUNDLE_LIMITS.bytes) throw tooLarge()
     yield part
   }
@@ -90,13 +90,13 @@ async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Pro
         for (let at = dirname(path); at !== '.' && !folders.has(at); at = dirname(at)) folders.add(at)
         if (folders.size > MOST_FOLDERS) throw tooLarge()
         await mkdir(dirname(target), { recursive: true })
-        // a pipeline would not hear of an entry that has broken off by now, and keep its file open for good
+        // pipeline() would miss an already destroyed entry and leak the file descriptor
         await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })
       } else entry.resume()
     }
     await feeding
   } catch (thrown) {
-    // such an entry does not say why
+    // a destroyed entry does not carry the cause
     const isBroken = (thrown as NodeJS.ErrnoException).code === 'STREAM_DESTROYED'
     const error = isBroken
       ? await feeding.then(
@@ -105,20 +105,20 @@ async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Pro
         )
       : thrown
     if (error instanceof NightshiftError) throw error
-    throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is no tar of a block's folder: ${errorMessage(error)}`, {
+    throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is not a block tarball: ${errorMessage(error)}`, {
       remedy: 'send the folder with manifest.json and app/ as a tar, in base64',
       cause: error
     })
   }
 }
 
-/** Some tools pack the files, others the folder with them. */
+/** The archive may or may not have a top-level directory. */
 async function blockFolderIn(dir: string): Promise<string> {
   const [only, ...others] = await readdir(dir, { withFileTypes: true })
   return only?.isDirectory() === true && others.length === 0 && only.name !== 'app' ? join(dir, only.name) : dir
 }
 
-/** A block as a tar of its folder. It begins when it is read: an error without a reader would end the process. */
+/** Streams a block as a tar. Starts lazily, since an error without a reader would crash the process. */
 export async function* blockArchive(
   { manifest, files, paramsSchema }: Block,
   open: (file: FileRef) => AsyncIterable<Uint8Array>

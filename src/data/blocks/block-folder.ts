@@ -21,11 +21,11 @@ import { fileBytes } from '../../fs/read-file.ts'
 export interface BlockFolder {
   readonly block: Block
   readonly dir: string
-  /** the login for a private image, which is not part of the block */
+  /** registry credentials for a private image; not part of the block */
   readonly credentials?: { readonly username: string; readonly token: string }
   /** template.json, when the block has one */
   readonly template?: Template
-  /** where the files of the block are, by their paths, which the disk may spell in another way */
+  /** block path to host path; their Unicode normalization may differ */
   readonly hostPaths?: ReadonlyMap<string, string>
   readonly open: (file: FileRef) => AsyncIterable<Uint8Array>
 }
@@ -38,7 +38,7 @@ export interface BlockFolder {
  * NS_E_PATH_UNSAFE
  */
 export async function readBlock(named: string, kind?: BlockKind): Promise<BlockFolder> {
-  // a stranger's template may name it: by "..", one folder would be read and another one be trusted
+  // An untrusted template may supply the path. With "..", the directory read could differ from the approved one.
   const dir = named.split('/').includes('..') ? resolve(named) : named
   const app = join(dir, 'app')
   await checkLinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
@@ -57,7 +57,7 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   const paramsSchema = await readSchema(dir)
   const template = await readBlockTemplate(dir)
   const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))
-  // checks would look at one, and the block would have the hash of the other too
+  // otherwise only one would be validated, but both hashed
   if (hostPaths.size < listing.length) throw invalid(app, 'two files have the same name, in different spellings')
   const helper = await warmHelperFor(manifest, files)
   if (helper !== undefined) {
@@ -80,10 +80,7 @@ export async function readBlock(named: string, kind?: BlockKind): Promise<BlockF
   }
 }
 
-/**
- * A file of a block's folder for a sandbox, which would follow any link that it finds at a path by then.
- * @param open reads it
- */
+/** Passes a block file to a sandbox by content. A path could be swapped for a symlink (TOCTOU). */
 export function sandboxFile(
   { path, size }: Pick<FileRef, 'path' | 'size'>,
   open: () => AsyncIterable<Uint8Array>
@@ -96,7 +93,7 @@ export function sandboxFile(
   return { path, size, content }
 }
 
-/** Separates the login for a private image from a manifest, because only the coordinator may have it. */
+/** Strips the registry credentials from a manifest; only the coordinator may hold them. */
 export function withoutCredentials(manifest: Manifest): {
   readonly manifest: Manifest
   readonly credentials?: { readonly username: string; readonly token: string }
@@ -134,7 +131,7 @@ export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } 
 
 const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])
 
-/** @throws NS_E_BLOCK_INVALID for links that leave the folder, devices and loops; NS_E_TOO_LARGE */
+/** @throws NS_E_BLOCK_INVALID for escaping symlinks, devices and loops; NS_E_TOO_LARGE */
 async function listBundle(root: string): Promise<readonly FolderFile[]> {
   const files = await folderFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch((error: unknown) => {
     throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
@@ -146,7 +143,7 @@ async function listBundle(root: string): Promise<readonly FolderFile[]> {
   return files
 }
 
-/** @throws NS_E_BLOCK_INVALID when one of these is a link out of the folder, or a pipe */
+/** @throws NS_E_BLOCK_INVALID if a path is a FIFO or a symlink that escapes `dir` */
 async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
   for (const path of paths) {
     await checkLink(dir, path).catch((error: unknown) => {
@@ -185,9 +182,8 @@ function tooLarge(root: string, found: string, allowed: string): NightshiftError
 /** Largest example chunk. Examples should be fast. */
 const MOST_BYTES = 64 * 1024 * 1024
 
-/** A chunk on which an app's author tries it. It is not part of the block. */
+/** A sample chunk for testing an app. It is not part of the block. */
 export interface ExampleChunk {
-  /** the file with the chunk */
   readonly path: string
   readonly size: number
   /** the app's parameters for this chunk */

@@ -1,7 +1,6 @@
 /**
- * Guesses why two results of one chunk differ, and says what to do about it. It masks common causes one after the
- * other, until the results are equal.
- * @param now seconds since 1970
+ * Guesses why two results of a chunk differ and suggests a fix, by masking common sources of nondeterminism.
+ * @param now Unix time in seconds
  */
 export function likelyCause(first: Uint8Array, second: Uint8Array, now: number): string {
   if (isArchive(first) && isArchive(second))
@@ -33,7 +32,8 @@ const ROUNDING = 1e-5
 /** Numbers this close to the present, in any common unit, come from a clock. */
 const DAY_S = 86_400
 
-const UNKNOWN = 'a cause that cannot be seen from here: look for clocks, unseeded chance, unordered sets and threads'
+const UNKNOWN =
+  'a cause that cannot be seen from here: look for clocks, unseeded randomness, unordered sets and threads'
 
 function numbers(a: string, b: string, now: number): string {
   const others = b.match(NUMBER) ?? []
@@ -44,7 +44,7 @@ function numbers(a: string, b: string, now: number): string {
   if (pairs.every(([x, y]) => isClock(x) && isClock(y))) return 'time stamps: leave them out, or use SOURCE_DATE_EPOCH'
   const isRounding = pairs.every(([x, y]) => Math.abs(x - y) <= ROUNDING * Math.max(Math.abs(x), Math.abs(y)))
   if (isRounding) return 'the last digits of floating-point numbers: round them, or declare the determinism "fuzzy"'
-  return 'numbers, drawn by chance or measured: seed chance with CHUNK_SEED, leave durations out'
+  return 'random or measured numbers: seed the generator with CHUNK_SEED and omit durations'
 }
 
 function isArchive(bytes: Uint8Array): boolean {

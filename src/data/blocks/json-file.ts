@@ -23,7 +23,7 @@ export async function readJsonObject(
   try {
     const { size } = await stat(path)
     if (size > JSON_BYTES) throw new Error(`it has ${size} bytes, ${JSON_BYTES} are allowed`)
-    // a stranger's file may be a link to a device, which has no size and no end
+    // an untrusted file may be a symlink to an endless device that reports size 0
     bytes = await buffer(fileBytes(path, { end: JSON_BYTES }))
     if (bytes.length > JSON_BYTES) throw new Error(`it has more than the ${JSON_BYTES} bytes that are allowed`)
   } catch (error) {
@@ -57,14 +57,13 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** Each is read many times for its spelling, and a coordinator does nothing else meanwhile. */
+/** Key normalization makes several passes and blocks the coordinator's event loop. */
 const MOST_KEYS = 1000
 
 /**
- * Renames the keys of `value` that are another spelling of a known key.
- *
- * @param known the right key by its folded spellings
- * @throws Error when a key is there in two spellings, and for too many
+ * Renames alternative spellings of known keys to their canonical form.
+ * @param known folded spelling to canonical key
+ * @throws Error for duplicate or too many keys
  */
 export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>, most = MOST_KEYS): JsonObject {
   if (Object.keys(value).length > most) throw new Error(`it has more than ${most} keys in one place`)
@@ -75,7 +74,7 @@ export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, stri
     const other = spelledAs.get(canonical)
     if (other !== undefined) throw new Error(`"${other}" and "${key}" are the same key, written twice`)
     spelledAs.set(canonical, key)
-    // V8 makes room for all numbers below a name like "1000", 12 KiB in each object of a list, unless it is read-only
+    // For a writable key like "1000", V8 allocates a dense array: 12 KiB per object.
     const writable = !/^\d+$/.test(key)
     // A plain assignment to __proto__ would not create a key.
     Object.defineProperty(result, canonical, { value: content, enumerable: true, writable, configurable: true })
@@ -83,7 +82,7 @@ export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, stri
   return result
 }
 
-/** The table for `canonicalKeys`, from the right keys and from aliases `alias: key`. */
+/** Builds the lookup table for `canonicalKeys`. `aliases` maps alias to key. */
 export function spellings(
   keys: readonly string[],
   aliases: Readonly<Record<string, string>> = {}
@@ -96,7 +95,7 @@ export function spellings(
 
 /** Makes `min_cpu`, `minCpu`, `MinCPU` and `MIN-CPU` equal. */
 function foldKey(key: string): string {
-  // in this order: the case of some other letters takes ten times as long
+  // strip first: lowercasing some non-ASCII letters is ten times slower
   return key.replace(/[^a-z0-9]+/gi, '').toLowerCase()
 }
 
@@ -106,7 +105,9 @@ export function toNumber(value: unknown): unknown {
   return Number(value)
 }
 
-/** Texts are measured in code units, as workers do: they would refuse every task of a job. Ajv would warn of that. */
+/**
+ * Measures strings in code units, as workers do; a mismatch would fail every task. Ajv's warning about it is muted.
+ */
 const OPTIONS = {
   allErrors: true,
   useDefaults: true,
@@ -117,8 +118,8 @@ const OPTIONS = {
 } as const
 
 /**
- * A check against a schema of the model, which returns what is wrong with a value, if anything, and fills in defaults.
- * It is compiled at its first use: every command loads these schemas, and few need them.
+ * Returns a validator that fills in defaults and returns any errors. Compiles lazily: every command loads these
+ * schemas, but few use them.
  */
 export function schemaCheck(schema: TSchema): (value: unknown) => readonly ErrorObject[] | undefined {
   let validate: ValidateFunction | undefined
@@ -126,7 +127,7 @@ export function schemaCheck(schema: TSchema): (value: unknown) => readonly Error
     validate ??= new Ajv(OPTIONS).compile(schema)
     if (validate(value)) return undefined
     const errors = validate.errors ?? []
-    // they have the value in them, and would stay until the next check
+    // the errors would retain the value until the next call
     validate.errors = null
     return errors
   }

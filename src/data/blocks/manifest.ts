@@ -36,17 +36,16 @@ export async function readManifest(dir: string, app: AppFolder): Promise<Manifes
 }
 
 /**
- * Brings a manifest into its one spelling and checks it.
- *
- * @param text the file as written, because a JSON number loses the zero of `1.0`
- * @param path named in errors
+ * Normalizes and validates a manifest.
+ * @param text the raw file, because parsing drops the zero of `1.0`
+ * @param path used in errors
  */
 export function normaliseManifest(raw: JsonObject, text: string, app: AppFolder, path: string): Manifest {
   try {
     const manifest = gather(raw, text)
     const entrypoint = entrypointOf(manifest['entrypoint'], app)
     const platform = platformOf(manifest['platform'], manifest['platform_config'] as JsonObject, entrypoint)
-    // programs differ from machine to machine, and results of one's own machines need no second opinion
+    // host programs vary between machines, and own workers need no verification
     const determinism = platform === 'host' ? { determinism: 'none' } : {}
     const candidate: unknown = { ...determinism, ...manifest, entrypoint, platform }
     const errors = check(candidate)
@@ -101,7 +100,7 @@ function gather(raw: JsonObject, text: string): JsonObject {
   return { ...withoutNull(top), platform_config: withoutNull(config), device_requirements: withoutNull(device) }
 }
 
-/** The section under `key`, with those of its keys that stand at the top level. */
+/** The section under `key`, merged with any of its keys given at the top level. */
 function nested(top: JsonObject, key: string, known: ReadonlyMap<string, string>): JsonObject {
   const section = top[key] ?? {}
   if (!isObject(section)) throw new Error(`${key}: expected an object, got ${JSON.stringify(section)}`)

@@ -8,18 +8,18 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { isTooDeep, MOST_LEVELS } from '../../util/json-memory.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 
-// This runs in its own process, because a schema is an app's: one pattern in it can take years. A thread would not do:
-// one that passes its limit of memory with a large piece takes the whole node with it.
+// Validates in a child process because schemas are untrusted (ReDoS). A worker thread is not enough: one large
+// allocation past its memory limit crashes the whole node.
 
 /** Parameters to check, as JSON text. */
 export interface Question {
   readonly schema: string
   readonly params: string
-  /** longest parameters in the answer, characters */
+  /** maximum length of the returned parameters */
   readonly mostChars: number
 }
 
-/** The parameters with defaults filled in, or what is wrong in words. */
+/** The parameters with defaults applied, or an error message. */
 export type ParamsAnswer =
   | { readonly params: string }
   | { readonly schemaProblem: string }
@@ -34,7 +34,7 @@ const OPTIONS: Options = {
   logger: false
 }
 
-/** What is wrong is told with names and values, which a schema can make as long as it likes. */
+/** Error messages quote names and values whose length the schema controls. */
 const PROBLEM_CHARS = 20_000
 
 /** Compiled schemas, because compiling takes milliseconds. */
@@ -46,7 +46,7 @@ function answer({ schema, params, mostChars }: Question): ParamsAnswer {
     compiled.set(schema, validate)
     const effective: unknown = JSON.parse(params)
     if (!validate(effective)) return { paramsProblem: describeErrors(validate.errors).slice(0, PROBLEM_CHARS) }
-    // a default can have a default within it, and so on
+    // defaults can nest recursively
     if (isTooDeep(effective)) return { schemaProblem: `its defaults make more than ${MOST_LEVELS} levels` }
     const text = JSON.stringify(effective)
     if (text.length > mostChars) return { schemaProblem: `its defaults make ${text.length} bytes of parameters` }
@@ -56,7 +56,7 @@ function answer({ schema, params, mostChars }: Question): ParamsAnswer {
   }
 }
 
-/** With `$async` a check would pass at once, and end this process later, when it has the question of another user. */
+/** Drops `$async`: validation would pass immediately, then crash this process during another user's request. */
 function compile({ $async: _, ...schema }: Readonly<Record<string, unknown>>): ValidateFunction {
   const { $schema } = schema
   const ajv = typeof $schema === 'string' && /2019-09|2020-12/.test($schema) ? new Ajv2020(OPTIONS) : new Ajv(OPTIONS)
@@ -69,12 +69,12 @@ function isReadable($schema: unknown): boolean {
   return $schema === undefined || (typeof $schema === 'string' && /draft-07|2020-12/.test($schema))
 }
 
-/** The node ends a check long before this, unless it was killed meanwhile. Milliseconds. */
+/** Backstop for an orphaned process; the node's own timeout is much shorter. */
 const LONGEST_MS = 30_000
 const call = new Script('work()')
 const context = createContext()
 
-// the database of a node leaves its files open here, and their space would stay taken after their removal
+// Close database files inherited from the node, which would pin disk space after deletion.
 for (const fd of existsSync('/dev/fd') ? readdirSync('/dev/fd') : [])
   if (statSync(`/dev/fd/${fd}`, { throwIfNoEntry: false })?.isFile() === true) closeSync(Number(fd))
 

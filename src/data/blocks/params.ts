@@ -42,11 +42,10 @@ export async function validateParams(owner: ParamsOwner, params: Schema, user = 
 }
 
 /**
- * Checks a parameter schema, and that its own defaults can be used.
- *
- * @param where named in errors
- * @param user who asks, where there are several
- * @throws NS_E_BLOCK_INVALID when it is not a JSON Schema, larger than 256 KiB, or takes too much time or memory
+ * Validates a parameter schema and its defaults.
+ * @param where used in errors
+ * @param user the requester, for fair queuing
+ * @throws NS_E_BLOCK_INVALID if it is invalid, exceeds 256 KiB, or takes too much time or memory
  */
 export async function checkSchema(schema: Schema, where: string, user = ''): Promise<void> {
   await ask(schema, '{}', where, user)
@@ -89,15 +88,15 @@ const ANSWER_MS = 5_000
 const MEMORY_MIB = 128
 
 const oneAtATime = pLimit(1)
-/** Of each user one question waits for the process: many with schemas that take seconds would keep all others out. */
+/** One queued request per user, so that slow schemas cannot starve other users. */
 const turns = new Map<string, LimitFunction>()
-/** Lives as long as this process, or until a schema takes too much. */
+/** Reused until a schema exceeds the time or memory limit. */
 let checking: ChildProcess | undefined
 
 async function askProcess(question: Question, where: string): Promise<ParamsAnswer> {
   const used = checking?.connected === true ? checking : undefined
   const child = (checking = used ?? (await startProcess()))
-  // where it cannot be sent the process has ended, which is told below
+  // a failed send means that the child exited, which is handled below
   child.send(question, () => undefined)
   const answer = await nextOf<ParamsAnswer>(child, ANSWER_MS)
   if (typeof answer === 'object') return answer
@@ -109,7 +108,7 @@ async function askProcess(question: Question, where: string): Promise<ParamsAnsw
   throw broken(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
 }
 
-/** The next message of a process, or why there is none: it is ended then. Only meanwhile it keeps this one alive. */
+/** Awaits the child's next message and kills it on timeout. The child is ref'd only during the wait. */
 async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 'ended'> {
   const over = new AbortController()
   const { signal } = new Watchdog(ms, () => new Error('it takes too long'), over.signal)
@@ -134,7 +133,7 @@ export const CHECKING_PROGRAM = 'blocks/params-process.js'
 
 async function startProcess(): Promise<ChildProcess> {
   const child = startHeldProgram(CHECKING_PROGRAM, [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8'])
-  // where somebody waits for an answer, the error is thrown there
+  // the pending request, if any, reports the error
   child.on('error', () => undefined)
   if ((await nextOf(child, START_MS)) === 'ready') return child
   throw new NightshiftError('NS_E_INTERNAL', 'the process that checks parameters did not start')

@@ -1,19 +1,19 @@
 import { CHECKER_EXIT, type Verdict } from '../../model/block.ts'
 import type { InputFile, Limits, Task, TaskOutcome } from '../../model/task.ts'
 
-/** Longest run of a result checker, milliseconds. Its input comes from strangers. */
+/** A result checker's input comes from untrusted workers. */
 const MOST_MS = 60_000
 
-/** Room for temporary files in its results folder. They are not results. */
+/** Quota for temporary files in the checker's results directory. */
 const SCRATCH_BYTES = 16 * 1024 * 1024
 
-/** The answer of a result checker. Without a verdict it could not be run, which is not its fault. */
+/** A result checker's outcome. No verdict means an infrastructure failure. */
 export interface Opinion {
   readonly verdict?: Verdict
   readonly text?: string
 }
 
-/** Runs the script once with these folders to read. */
+/** Runs the script once with these input directories. */
 export type RunChecker = (extraInputs: NonNullable<Task['extraInputs']>) => Promise<TaskOutcome>
 
 /** Limits of a result checker: the memory of its app, but less time. */
@@ -27,8 +27,8 @@ export async function check(run: RunChecker, result: readonly InputFile[]): Prom
 }
 
 /**
- * Runs a comparator on two results, in FIRST_RESULT_DIR and SECOND_RESULT_DIR, and then the same two in the other
- * order. Both answers must agree, and results are alike only where their files have the same names.
+ * Runs a comparator on FIRST_RESULT_DIR and SECOND_RESULT_DIR, then again with them swapped. Both verdicts must agree,
+ * and matching results must have the same file names.
  */
 export async function compare(
   run: RunChecker,
@@ -37,15 +37,12 @@ export async function compare(
 ): Promise<Opinion> {
   const there = opinionOf(await run({ FIRST_RESULT_DIR: first, SECOND_RESULT_DIR: second }))
   if (there.verdict !== 'yes' && there.verdict !== 'no') return there
-  // a comparator looks at the files that it knows, and an assembler takes all
+  // a comparator may ignore extra files that the assembler would include
   if (there.verdict === 'yes' && !haveSameNames(first, second))
-    return { verdict: 'failed', text: 'it finds two results alike whose files have different names, which must not be' }
+    return { verdict: 'failed', text: 'it accepted two results whose files have different names' }
   const back = opinionOf(await run({ FIRST_RESULT_DIR: second, SECOND_RESULT_DIR: first }))
   if (back.verdict === undefined || back.verdict === 'failed' || back.verdict === there.verdict) return back
-  return {
-    verdict: 'failed',
-    text: 'it says of the same two results once that they are alike, and once that they are not'
-  }
+  return { verdict: 'failed', text: 'its verdict depends on the order of the two results' }
 }
 
 function haveSameNames(first: readonly InputFile[], second: readonly InputFile[]): boolean {

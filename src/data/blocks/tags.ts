@@ -8,7 +8,7 @@ interface Tag {
   readonly minor?: number
 }
 
-/** A block that a tag can mean. */
+/** A block that a tag can resolve to. */
 interface Tagged {
   readonly name: string
   /** `major.minor` */

@@ -5,7 +5,7 @@ import type { FileRef } from '../../model/files.ts'
 import type { BlobStore } from '../../model/services.ts'
 import type { InputFile } from '../../model/task.ts'
 
-/** With more files than this each is read when its turn comes: those of all tasks that wait could fill the memory. */
+/** Above this count files are read lazily, so that queued tasks cannot exhaust memory. */
 const MOST_READ = 1024
 
 /**
@@ -75,14 +75,13 @@ interface PlacedFile {
   readonly placedPath: string
 }
 
-/** Most memory that a list of a job's result files may take, or one of their folders, bytes. */
+/** Memory limit for the list of a job's result files, and for that of their directories. */
 const MOST_LIST_BYTES = 128 * 1024 * 1024
-/** What a file takes there beside its path. */
+/** Overhead per list entry. */
 export const FILE_BYTES = 64
 
 /**
- * Returns what counts each path that a list in memory gets: the results of a job may have any number.
- * It throws NS_E_TOO_LARGE when they are too many.
+ * Returns a function that accounts for each path added to an in-memory list and throws NS_E_TOO_LARGE past the limit.
  */
 export function listGuard(): (path: string) => void {
   let bytes = 0
@@ -129,7 +128,7 @@ async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
     for (const { path } of files) {
       countFile(path)
       writers.set(path, (writers.get(path) ?? 0) + 1)
-      // the names of a few files can have millions of folders
+      // a few deep paths can imply millions of directories
       for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
         const folder = path.slice(0, end)
         if (folders.has(folder)) break

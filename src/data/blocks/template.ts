@@ -28,9 +28,8 @@ export async function readTemplate(file: string): Promise<Template> {
 }
 
 /**
- * The template of a block folder; undefined without one. It names no place outside of the coordinator, no other field
- * of a job, and nothing about money: that of a stranger's app could send results elsewhere, and secrets of those who
- * run it, and have their purse emptied.
+ * Reads a block's template, if any. Drops remote locations, billing settings and other job fields: an untrusted app
+ * could use them to exfiltrate results and secrets or drain the user's account.
  */
 export async function readBlockTemplate(dir: string): Promise<Template | undefined> {
   const file = join(dir, 'template.json')
@@ -45,7 +44,7 @@ export async function readBlockTemplate(dir: string): Promise<Template | undefin
   }
 }
 
-/** Brings a template into its one spelling and checks it. Throws NS_E_TEMPLATE_INVALID. */
+/** Normalizes and validates a template. Throws NS_E_TEMPLATE_INVALID. */
 export function normaliseTemplate(raw: JsonObject, file: string): Template {
   try {
     const { default_params: defaults, ...top } = canonicalKeys(raw, TOP)

@@ -51,7 +51,7 @@ export const replicatePartitioner: Partitioner = {
 copy apart by CHUNK_NUMBER and CHUNK_SEED. Without input the chunks are empty.`,
     params: {
       n: { ...COPIES, description: 'Copies of each file' },
-      num_replicas: { ...COPIES, description: 'Another spelling of n' }
+      num_replicas: { ...COPIES, description: 'Alias of n' }
     },
     rules: { oneOf: [{ required: ['n'] }, { required: ['num_replicas'] }] },
     alternatives: ['n', 'num_replicas'],

@@ -116,9 +116,9 @@ export async function* tarArchive(
 /** The date of all entries, so that equal content gives equal archives. */
 const EPOCH = new Date(1980, 0, 1)
 
-/** What the library needs of an entry at the end of an archive. */
+/** The part of an entry that yazl needs for the central directory. */
 interface ListedEntry {
-  /** grows until it is written */
+  /** increases as the entry is written */
   readonly state: number
   readonly getCentralDirectoryRecord: () => Buffer
 }
@@ -158,15 +158,15 @@ export async function* zipArchive(
           }
         )
       })
-      // The library looks at all its entries to find the next one: with a million it would need hours, and gigabytes.
-      // Those before one that has begun are done, and only their lines of the directory are needed again.
+      // yazl scans all entries to find the next, which takes hours and gigabytes for a million. Drop finished entries
+      // and keep only their central directory records.
       for (const entry of zip.entries.slice(0, -1)) {
         directory.append(entry.getCentralDirectoryRecord())
         done++
       }
       zip.entries = zip.entries.slice(-1)
     }
-    // the first of them gives the lines of all
+    // the first placeholder returns the records of all
     const ended = {
       state: Infinity,
       getCentralDirectoryRecord: () => (directory.length > 0 ? directory.takeAll() : NOTHING)

@@ -11,7 +11,6 @@ import { tarReader } from '../../fs/tar-reader.ts'
 import { tarArchive } from './archives.ts'
 import { describe, type Parameter } from './parameters.ts'
 
-/** Folders of Git, npm and Python. */
 const LEFT_OUT = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
 
 export const codePartitioner: Partitioner = {
@@ -32,8 +31,8 @@ the folders, or with by=file each file.`,
         default: 1,
         description: 'Levels of folders above the modules: 2 for packages/NAME'
       },
-      include: patterns('Take only files like these, such as ["**/*.py"]'),
-      exclude: { ...patterns('Leave out files like these'), default: LEFT_OUT }
+      include: patterns('Glob patterns to include, such as ["**/*.py"]'),
+      exclude: { ...patterns('Glob patterns to exclude'), default: LEFT_OUT }
     },
     example: '--partitioner code --assembler code --input my-project --out formatted'
   }),
@@ -86,7 +85,7 @@ their archives only if its content is the same.`,
   }
 }
 
-/** Files written so far, each with what tells its content from another. */
+/** Tracks the hashes of written files to detect conflicts. */
 class Tree {
   readonly #out: OutputSink
   readonly #written = new Map<string, { readonly chunk: number; readonly content: string }>()
@@ -135,9 +134,9 @@ async function unpack(
   try {
     for await (const entry of entries) {
       signal.throwIfAborted()
-      // a copy: what is cut out of a long name would keep all of it in memory
+      // copied, since a substring would retain the whole long name
       const path = Buffer.from(entry.header.name.replace(/^(\.\/)+/, '')).toString()
-      // links lead out of the tree, and folders come with their files
+      // symlinks could escape the tree, and directories are created on demand
       if (entry.header.type === 'file' || entry.header.type === 'contiguous-file')
         await tree.write(checkRelativePath(path), entry as AsyncIterable<Uint8Array>, chunk)
       else entry.resume()

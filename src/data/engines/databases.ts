@@ -8,7 +8,10 @@ import { PERIODS } from './values/times.ts'
 
 const DUCKDB = { name: 'tables', programs: [], part: 'tables' } as const
 const NAME = { type: 'string', minLength: 1, maxLength: 256 } as const
-const COLUMN = { ...NAME, description: 'Name of the column; in JSON Lines with dots for inner ones: user.age' } as const
+const COLUMN = {
+  ...NAME,
+  description: 'Name of the column; in JSON Lines with dots for nested fields: user.age'
+} as const
 const COLUMNS = { anyOf: [NAME, { type: 'array', items: NAME, minItems: 1, maxItems: 64 }] } as const
 const COMBINE = { enum: ['same', 'first', 'last', 'sum', 'min', 'max'] } as const
 
@@ -25,7 +28,7 @@ const VALUES = {
 const KINDS = `CSV, TSV, JSON Lines and Parquet are known by their extensions; a chunk is of the same kind, CSV with
 its header. gzip, zstd and xlsx are read too. Rows keep their order and their values.`
 
-const WITH_DUCKDB = 'Needs DuckDB: "nightshift engine install tables" brings it.'
+const WITH_DUCKDB = 'Needs DuckDB: "nightshift engine install tables" installs it.'
 
 /** The partitioner "rows" for Parquet, which is not cut by lines. */
 export const parquetRows: ProgramEngine = { ...rowsPartitioner, program: DUCKDB }
@@ -135,7 +138,7 @@ ${WITH_DUCKDB}`,
       data: 'tables',
       summary: 'Records of all results in one file, each checked against a JSON Schema',
       about: `Joins JSON Lines, lists of JSON or CSV in chunk order, and checks every record. The first one that
-does not fit ends the job with its place, or goes where "invalid" says.`,
+is invalid fails the job with its position, or goes where "invalid" says.`,
       params: {
         schema: {
           type: 'object',
@@ -144,7 +147,7 @@ does not fit ends the job with its place, or goes where "invalid" says.`,
         invalid: {
           enum: ['fail', 'drop', 'separate'],
           default: 'fail',
-          description: 'What becomes of others: fail, drop, or separate, into invalid.jsonl with the reason'
+          description: 'Action for invalid records: fail, drop, or separate, into invalid.jsonl with the reason'
         },
         ...SELECTION,
         ...TABLE_INPUT

@@ -2,22 +2,22 @@ import MarkdownIt from 'markdown-it'
 import { NightshiftError } from '../../model/errors.ts'
 import { MAX_RECORD_BYTES } from './input/records.ts'
 
-/** A piece of a document that belongs together. All parts, one after the other, are the document. */
+/** A block of a document. Concatenating all parts reproduces it. */
 export interface DocumentPart {
   readonly text: Buffer
-  /** of the heading that the part is, 1 to 6; Infinity for others */
+  /** heading level, 1 to 6; Infinity for other blocks */
   readonly level: number
 }
 
-/** Only the blocks of a document are parsed, not what is within a line: that is thirty times as fast. */
+/** Inline parsing is disabled, which is thirty times faster. */
 const MARKDOWN = new MarkdownIt({ html: true })
 MARKDOWN.core.ruler.enableOnly(['normalize', 'block'])
 
-/** Text gives three tokens for a byte at most, but the parser makes up the cells that rows of a table leave out. */
+/** Text yields at most three tokens per byte, but the parser also synthesizes missing table cells. */
 const TOKENS_PER_BYTE = 4
 const SPARE_TOKENS = 250_000
 
-/** Only the outermost blocks are of use. Others would take a thousand times the memory of the text. */
+/** Keeps only top-level tokens. Nested ones can take a thousand times the text's memory. */
 MARKDOWN.block.State = class extends MARKDOWN.block.State {
   #left = SPARE_TOKENS + TOKENS_PER_BYTE * this.src.length
 
@@ -30,18 +30,18 @@ MARKDOWN.block.State = class extends MARKDOWN.block.State {
 }
 
 const parseBlocks = MARKDOWN.block.tokenize.bind(MARKDOWN.block)
-/** Where a quote ends is known before its text is read, which may be a hundred quotes within each other. */
+/** Skips blockquote content, which may nest deeply. The quote's end is already known. */
 MARKDOWN.block.tokenize = (state, start, end) => {
   if (state.parentType === 'blockquote') state.line = end
   else parseBlocks(state, start, end)
 }
 
-/** Bytes parsed at once. The node waits for it, so it is a matter of milliseconds. */
+/** Sized so that a synchronous parse takes milliseconds. */
 const WINDOW_BYTES = 64 * 1024
-/** Longest table, list or piece of code: twice as much is parsed at once then. */
+/** Limit for a table, list or code block. The parse window grows to twice this. */
 const MOST_BLOCK_BYTES = 1024 * 1024
 
-/** The headings, paragraphs, lists, tables … of Markdown, each with the blank lines behind it. */
+/** Yields Markdown blocks, each with its trailing blank lines. */
 export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: string): AsyncIterable<DocumentPart> {
   let rest: Buffer = Buffer.alloc(0)
   let wanted = WINDOW_BYTES
@@ -49,10 +49,10 @@ export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: stri
   for await (const piece of data) {
     rest = Buffer.concat([rest, piece])
     if (rest.length > MAX_RECORD_BYTES) throw tooLong(file)
-    // in the middle of a long line the same text would be parsed again and again
+    // avoid reparsing in the middle of a long line
     if (rest.length < wanted || endOfLines(piece) === 0) continue
     const parts = partsOf(rest.subarray(0, endOfLines(rest)), isStart)
-    // the last one may go on
+    // the last block may be incomplete
     const last = parts.pop()
     yield* parts
     if (parts.length > 0) isStart = false
@@ -65,16 +65,16 @@ export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: stri
 }
 
 /**
- * Where the last whole line ends. Markdown ends lines at a carriage return too: a file of such lines would otherwise be
- * parsed all at once. One at the very end may still get its newline.
+ * Offset after the last complete line. A lone CR counts, or CR-only files would be parsed all at once; a final CR does
+ * not, as an LF may follow.
  */
 function endOfLines(bytes: Uint8Array): number {
   return Math.max(bytes.lastIndexOf(0x0a), bytes.lastIndexOf(0x0d, -2)) + 1
 }
 
-/** Parts of a text of whole lines. Its bytes are taken for characters: so offsets are the same, and headings too. */
+/** Splits complete lines into parts. Decodes as Latin-1, so character offsets are byte offsets. */
 function partsOf(bytes: Buffer, isStart: boolean): DocumentPart[] {
-  // A0 is a part of many letters. Taken for a space too, it lets the parser try for years where a short tag ends.
+  // 0xA0 is a common UTF-8 continuation byte. Read as a space, it causes catastrophic backtracking in HTML tags.
   const text = bytes.toString('latin1').replaceAll('\xa0', '\xa1')
   const skipped = isStart
     ? (/^(?:\xef\xbb\xbf)?---\r?\n[^]{0,65536}?\n(?:---|\.\.\.)[ \t]*(?:\r?\n|$)/.exec(text)?.[0].length ?? 0)
@@ -117,7 +117,7 @@ function tooLong(file: string): NightshiftError {
 /** Longest paragraph that stays whole. */
 const MOST_PARAGRAPH_BYTES = 1024 * 1024
 
-/** The paragraphs of plain text, each with the blank lines behind it. */
+/** Yields plain-text paragraphs, each with its trailing blank lines. */
 export async function* textParts(data: AsyncIterable<Uint8Array>): AsyncIterable<DocumentPart> {
   let rest: Buffer = Buffer.alloc(0)
   let fresh: Uint8Array[] = []
@@ -130,7 +130,7 @@ export async function* textParts(data: AsyncIterable<Uint8Array>): AsyncIterable
     const paragraphs = paragraphsOf(Buffer.concat([rest, ...fresh]))
     fresh = []
     freshBytes = 0
-    // the last one may go on
+    // the last paragraph may be incomplete
     rest = paragraphs.pop() ?? Buffer.alloc(0)
     for (const text of paragraphs) yield { text, level: Infinity }
     while (rest.length > MOST_PARAGRAPH_BYTES) {
@@ -154,15 +154,15 @@ function paragraphsOf(bytes: Buffer): Buffer[] {
 
 const SEGMENTS = new Intl.Segmenter(undefined, { granularity: 'sentence' })
 const WORDS = new Intl.Segmenter(undefined, { granularity: 'word' })
-/** Bytes before the end of a piece in which the end of a sentence or word is looked for. */
+/** How far back to search for a sentence or word boundary. */
 const LOOKED_AT = 2048
 
-/** Where to cut `text` so that at most `most` bytes come before: behind a line, a sentence or a word. */
+/** Finds a line, sentence or word boundary within the first `most` bytes. */
 export function endOfPiece(text: Buffer, most: number): number {
   const line = text.lastIndexOf('\n', most - 1) + 1
   if (line > most / 2) return line
   const from = startOfCharacter(text, Math.max(0, most - LOOKED_AT))
-  // some text behind the limit shows whether a word ends there
+  // look past the limit to see whether a word ends there
   const around = text.toString('utf8', from, startOfCharacter(text, Math.min(text.length, most + 256)))
   for (const segmenter of [SEGMENTS, WORDS]) {
     let best = 0
@@ -183,7 +183,7 @@ function wordLongerThan(text: Buffer, most: number): number {
   return text.length
 }
 
-/** No character has more than four bytes. Going back further would give the segmenters text that takes them minutes. */
+/** Backs up at most three bytes, as UTF-8 allows. More could give the segmenters minutes of work. */
 function startOfCharacter(text: Buffer, at: number): number {
   const least = Math.max(0, at - 3)
   while (at > least && at < text.length && ((text[at] as number) & 0xc0) === 0x80) at--

@@ -54,7 +54,7 @@ async function* cutDocument(
   const isDefault = level === undefined && size === undefined
   const mostBytes = size !== undefined ? parseSize(size) : isDefault && !isMarkdown ? DEFAULT_BYTES : Infinity
   const mostLevel = level !== undefined ? Number(level) : isDefault ? DEFAULT_LEVEL : 0
-  // loaded here because it brings a parser of Markdown with it
+  // imported lazily because it loads the Markdown parser
   const { endOfPiece, markdownParts, textParts } = await import('./document-parts.ts')
   const data = readText(file.open(), file.path, { ...inputOptions(params), keepsBom: true })
   const parts = isMarkdown ? markdownParts(data, file.path) : textParts(data)
@@ -65,7 +65,7 @@ async function* cutDocument(
     }
   })()
   let next = await pieces.next()
-  // a section may have no end, and short paragraphs would take forty times their size in memory
+  // streamed: sections are unbounded, and buffering short paragraphs takes forty times their size
   async function* chunk(): ChunkData {
     for (let bytes = 0; next.done !== true; next = await pieces.next()) {
       const { text, level: heading } = next.value
@@ -85,7 +85,7 @@ async function* cutDocument(
   }
 }
 
-/** A part that is longer than a chunk may be, such as a long table, in pieces that end with a line or a word. */
+/** Splits an oversized part, such as a long table, at line or word boundaries. */
 function* fitting(
   part: DocumentPart,
   mostBytes: number,

@@ -60,7 +60,7 @@ function find<K extends Engine['kind']>(
 
 /** The engines of every coordinator. A partitioner and an assembler may have the same name. */
 export const builtinEngines = {
-  /** @param source the files to cut: rows of Parquet need another tool than those of text */
+  /** @param source the input files; "rows" has a separate implementation for Parquet */
   partitioner: (
     name: string,
     source: readonly { readonly path: string }[] = []

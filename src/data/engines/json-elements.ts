@@ -48,10 +48,12 @@ In JSON Lines each record is an element, unless "path" leads into the records.`,
   }
 }
 
-/** Most objects and lists in an element: the node waits for it, and each takes a hundred times its text in memory. */
+/**
+ * Limit on objects and arrays per element: parsing is synchronous, and each takes a hundred times its text in memory.
+ */
 const MOST_INNER = 1_000_000
 
-/** The elements that the finder finds, a line each. */
+/** Yields the elements as JSON Lines. */
 async function* elements(
   data: AsyncIterable<Uint8Array>,
   finder: ElementFinder,
@@ -100,7 +102,7 @@ async function* withFinalNewline(data: AsyncIterable<Uint8Array>): AsyncIterable
   yield FINAL_NEWLINE
 }
 
-/** A line break in JSON is always between values: a text cannot hold one. Undefined where an empty list has nothing. */
+/** Puts an element on one line, which is safe as JSON strings have no raw newlines. Undefined for an empty array. */
 function lineOf(bytes: Buffer, isMember: boolean, file: string): Buffer | undefined {
   const text = decodeUtf8(bytes, file)
     .trim()
@@ -125,11 +127,11 @@ interface Span {
   readonly start: number
   readonly end: number
   readonly isMember: boolean
-  /** how many objects and lists are in it */
+  /** number of nested objects and arrays */
   readonly inner: number
 }
 
-/** An object or list on the way to the wanted one. */
+/** An object or array on the path to the target. */
 interface Level {
   readonly isList: boolean
   /** the member or element that is being read */
@@ -137,17 +139,17 @@ interface Level {
   index: number
 }
 
-/** Follows the tokens of a JSON text, and finds where the elements of the wanted list or object begin and end. */
+/** Tokenizes JSON and finds the byte spans of the target's elements. */
 class ElementFinder {
   readonly #pointer: string
   readonly #wanted: readonly string[]
   readonly #tokens = new Tokenizer()
-  /** objects and lists on the way to the wanted one, which is the last of them once it is reached */
+  /** open containers from the root down to the target */
   readonly #way: Level[] = []
-  /** how many objects and lists are open beside the way, or within an element */
+  /** nesting depth off that path, or within an element */
   #depth = 0
   #found = false
-  /** names beside the way, for people who mistyped one */
+  /** sibling keys, suggested if the path is not found */
   readonly #seen = new Set<string>()
   #spans: Span[] = []
   #elementStart = 0
@@ -183,7 +185,7 @@ class ElementFinder {
     return this.#written - this.#tokenAt
   }
 
-  /** where the element begins that is being read */
+  /** start offset of the current element */
   get neededFrom(): number {
     return this.#takesRecords || this.#isInside() ? this.#elementStart : this.#written
   }
@@ -249,7 +251,7 @@ class ElementFinder {
     }
   }
 
-  /** Whether the value that begins now is the wanted one or leads there. */
+  /** Whether the next value is the target or its ancestor. */
   #isOnWay(level: Level | undefined): boolean {
     if (level === undefined) return true
     const wanted = this.#wanted[this.#way.length - 1]
@@ -282,7 +284,7 @@ class ElementFinder {
     this.#inner = 0
   }
 
-  /** A name is kept with a mark before it, since it may be empty. */
+  /** Keys are stored with a prefix, since they may be empty. */
   #name(level: Level, name: string): void {
     level.key = `:${name}`
     if (!this.#isInside() && this.#way.length === this.#wanted.length && this.#seen.size < 10)

@@ -2,11 +2,11 @@ import type { ProgramEngine } from '../../model/block.ts'
 import { describe, FORMAT_SELECTION } from './parameters.ts'
 import { DURATION } from './quantities.ts'
 
-// Engines for sound and video. What they do is in programs/media.ts and programs/languages.ts.
+// Audio and video engines, implemented in programs/media.ts and programs/languages.ts.
 
 const FFMPEG = { name: 'media', programs: ['ffmpeg', 'ffprobe'] } as const
 
-const AS_IT_IS = 'Sound keeps its codec and bit depth; of a video, its sound is taken. Needs ffmpeg.'
+const AS_IT_IS = 'Codec and bit depth are preserved; for a video, its audio is used. Needs ffmpeg.'
 
 export const mediaEngines: readonly ProgramEngine[] = [
   {
@@ -16,11 +16,11 @@ export const mediaEngines: readonly ProgramEngine[] = [
       data: 'audio',
       summary: 'Pieces of a recording, each so many seconds long',
       about: `Cuts recordings into pieces of the same length. With an overlap, pieces are WAV and the
-assembler "audio" cuts off again what they share.
+assembler "audio" trims the overlap.
 ${AS_IT_IS}`,
       params: {
         every: { ...DURATION, default: '1m', description: 'Length of a piece, such as 30s or 10m' },
-        overlap: { ...DURATION, description: 'What a piece shares with each neighbour, such as 2s' }
+        overlap: { ...DURATION, description: 'Overlap with each neighbour, such as 2s' }
       },
       example: '--partitioner audio-time --param partitioner.every=5m --input lecture.mp3'
     }),
@@ -44,13 +44,7 @@ ${AS_IT_IS}`,
           default: 0.5,
           description: 'Shortest silence, seconds'
         },
-        noise: {
-          type: 'number',
-          minimum: -120,
-          maximum: 0,
-          default: -35,
-          description: 'What is quieter is silence, decibels'
-        }
+        noise: { type: 'number', minimum: -120, maximum: 0, default: -35, description: 'Silence threshold in dB' }
       },
       example: '--partitioner audio-silence --param partitioner.every=2m --input interviews/'
     }),
@@ -62,16 +56,12 @@ ${AS_IT_IS}`,
       name: 'audio-language',
       data: 'audio',
       summary: 'Pieces of a recording, cut where another language begins',
-      about: `Hears which language is spoken, and cuts where that changes, in a silence. A sound track whose
+      about: `Detects the spoken language, and cuts at a silence where it changes. An audio track whose
 file names its language is one piece. The language, such as "en", is the tag "comment" of a piece:
 ffprobe -v error -show_entries format_tags=comment -of csv=p=0 data.bin
 ${AS_IT_IS}`,
       params: {
-        every: {
-          ...DURATION,
-          default: '30s',
-          description: 'How long a language is spoken at least; less takes more computing'
-        }
+        every: { ...DURATION, default: '30s', description: 'Minimum segment length; shorter takes more CPU time' }
       },
       example: '--partitioner audio-language --input interviews/'
     }),
@@ -84,7 +74,7 @@ ${AS_IT_IS}`,
       data: 'video',
       summary: 'Pieces of a video, each about so many seconds or frames long',
       about: `Cuts videos without encoding them again. That is possible only at key frames that start a closed
-GOP, so a piece may be longer. Pieces have their sound. Needs ffmpeg.`,
+GOP, so a piece may be longer. Pieces include audio. Needs ffmpeg.`,
       params: {
         every: { ...DURATION, default: '10s', description: 'Length of a piece, such as 10s or 1m' },
         frames: { type: 'integer', minimum: 1, maximum: 1e9, description: 'Length of a piece in frames instead' },
@@ -105,14 +95,14 @@ GOP, so a piece may be longer. Pieces have their sound. Needs ffmpeg.`,
       data: 'video',
       summary: 'The scenes of a video',
       about: `Cuts videos where a new scene begins. Only if a scene does not begin with a key frame the
-pictures are encoded again, nearly without loss. Pieces have their sound. Needs ffmpeg.`,
+video is re-encoded, almost losslessly. Pieces include audio. Needs ffmpeg.`,
       params: {
         threshold: {
           type: 'number',
           minimum: 1,
           maximum: 100,
           default: 10,
-          description: 'How much a picture must differ from the last to begin a scene, 1 to 100'
+          description: 'Frame difference that starts a new scene, 1 to 100'
         }
       },
       example: '--partitioner video-scene --assembler video --input film.mp4 --out result'
@@ -136,7 +126,7 @@ Needs ffmpeg.`,
           minItems: 1,
           maxItems: 32,
           default: [1080, 720, 480],
-          description: 'Lines of the wanted videos'
+          description: 'Target heights in pixels'
         }
       },
       example: '--partitioner video-resolution --param partitioner.heights=[720,360] --input film.mp4'
@@ -162,7 +152,7 @@ and a partitioner for audio cut them, each becomes one file again. Needs ffmpeg.
       name: 'video',
       data: 'video',
       summary: 'Pieces or scenes of a video in one again, in order',
-      about: `Joins the videos that the tasks wrote, each at the time it was cut from. Sound that was cut
+      about: `Joins the videos that the tasks wrote, each at the time it was cut from. Audio that was cut
 and encoded in pieces would crackle, so it comes whole from the input, as do subtitles, chapters
 and tags. Where the input was several videos, each becomes one again. Needs ffmpeg.`,
       params: {
@@ -170,7 +160,7 @@ and tags. Where the input was several videos, each becomes one again. Needs ffmp
         sound: {
           enum: ['source', 'results', 'none'],
           default: 'source',
-          description: 'Where the sound comes from: source (whole), results (in pieces), or none'
+          description: 'Where the audio comes from: source (whole), results (in pieces), or none'
         }
       },
       example: '--partitioner video-scene --assembler video --input film.mp4 --out result'

@@ -44,8 +44,7 @@ async function* oneText(text: string): AsyncIterable<Uint8Array> {
 }
 
 /**
- * The JSON of each value. Beside fractions a whole number is written as one too, 1.0 beside 0.5: else an app would get
- * an integer at one point of its axis.
+ * Serializes each value. In a list with fractions, integers are written as 1.0, so that an app sees one type per axis.
  */
 function jsonOf(values: readonly unknown[]): readonly string[] {
   const hasFractions = values.some(value => typeof value === 'number' && !Number.isInteger(value))

@@ -4,7 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
 
-// How engines are described, and which results assemblers take.
+// Engine descriptions, and result selection for assemblers.
 
 /** JSON Schema of a parameter. */
 export interface Parameter {
@@ -18,13 +18,13 @@ interface Description extends Pick<EngineDescription, 'name' | 'data' | 'summary
   /** what it does, in lines of at most 100 characters */
   readonly about: string
   readonly params?: Parameters
-  /** what the JSON Schema of all parameters says beside that */
+  /** extra JSON Schema keywords for the parameter object */
   readonly rules?: Readonly<Record<string, unknown>>
-  /** the options of `job run` behind --app APP */
+  /** the `job run` options after --app APP */
   readonly example: string
 }
 
-/** Describes an engine. Its help lists the parameters as their schemas do. */
+/** Builds an engine's schema and help text. */
 export function describe({ about, params = {}, rules, example, ...rest }: Description): EngineDescription {
   return {
     ...rest,
@@ -47,7 +47,7 @@ function listOf(params: Parameters): string {
 
 const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
 
-/** JSON Schema of the name that an output gets. */
+/** JSON Schema of an output name. */
 export const OUTPUT = { type: 'string', minLength: 1, maxLength: 255 } as const
 
 /** Parameters of assemblers that take some files of each chunk. */

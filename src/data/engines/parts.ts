@@ -15,13 +15,13 @@ import { heldProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
 interface PartContent {
   readonly name: string
   readonly version: string
-  /** the only files of the package that are kept; otherwise all, with the packages it needs */
+  /** files to keep; by default the whole package and its dependencies */
   readonly files?: readonly string[]
-  /** a pretrained model that belongs to it */
+  /** a pretrained model to download with it */
   readonly model?: { readonly name: string; readonly files: readonly string[] }
 }
 
-/** The packages of each part, with the versions that this release was tested with. */
+/** Optional engine dependencies ("parts"), pinned to the tested versions. */
 export const ENGINE_PARTS: Readonly<Record<EnginePart, PartContent>> = {
   tables: { name: '@duckdb/node-api', version: '1.5.6-r.1' },
   images: { name: 'sharp', version: '0.35.6' },
@@ -36,12 +36,11 @@ export const ENGINE_PARTS: Readonly<Record<EnginePart, PartContent>> = {
   }
 }
 
-/** Longest time that npm may take, milliseconds. */
 const INSTALL_MS = 15 * 60_000
 
 /**
- * Brings the packages of a part into a folder of this user. What was there is replaced when all has come.
- * @throws NS_E_UNREACHABLE with what npm or the model hub says
+ * Installs a part for this user, replacing an existing copy only after the download completes.
+ * @throws NS_E_UNREACHABLE with the npm or model hub error
  */
 export async function installPart(part: EnginePart, signal: AbortSignal): Promise<string> {
   const { name, version, files, model } = ENGINE_PARTS[part]
@@ -67,7 +66,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
     const { stderr = '' } = error as { stderr?: string }
     throw new NightshiftError(
       'NS_E_UNREACHABLE',
-      `npm could not bring ${name}: ${stderr.trim() || errorMessage(error)}`,
+      `npm could not install ${name}: ${stderr.trim() || errorMessage(error)}`,
       { remedy: 'check that npm is installed and reaches its registry, then try again' }
     )
   } finally {
@@ -75,7 +74,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
   }
 }
 
-/** Packages for browsers bring many variants of themselves. */
+/** Prunes the unused builds of a browser package. */
 async function keepOnly(files: readonly string[], name: string, dir: string): Promise<void> {
   const [all, kept] = [join(dir, 'node_modules'), join(dir, 'kept')]
   for (const file of files) {
@@ -94,7 +93,7 @@ export async function isPartHere(part: EnginePart): Promise<boolean> {
   return (await packagesOf(part)) !== undefined
 }
 
-/** Where a part's packages are: in the user's folder, or in a checkout beside the program. */
+/** Finds a part's node_modules, in the user's directory or a development checkout. */
 async function packagesOf(part: EnginePart): Promise<string | undefined> {
   const { name } = ENGINE_PARTS[part]
   for (const folder of [partFolder(part), PROGRAM_FOLDER]) {
@@ -104,10 +103,7 @@ async function packagesOf(part: EnginePart): Promise<string | undefined> {
   return undefined
 }
 
-/**
- * Checks that the packages of an engine are here.
- * @throws NS_E_PLATFORM naming the command that brings them
- */
+/** @throws NS_E_PLATFORM with the install command if the engine's part is missing */
 export async function checkPart({ name, program: { part } }: ProgramEngine): Promise<void> {
   if (part === undefined || (await packagesOf(part)) !== undefined) return
   throw new NightshiftError('NS_E_PLATFORM', `the engine ${name} needs the part "${part}", which is not installed`, {
@@ -115,7 +111,7 @@ export async function checkPart({ name, program: { part } }: ProgramEngine): Pro
   })
 }
 
-/** Loads a part's package into this process, for data of this user. It is brought first if it is missing. */
+/** Loads a part in-process, installing it if needed. Only for the user's own data. */
 export async function loadPart(part: EnginePart, signal: AbortSignal): Promise<unknown> {
   const packages = (await packagesOf(part)) ?? join(await installPart(part, signal), 'node_modules')
   return createRequire(join(packages, 'index.js'))(ENGINE_PARTS[part].name)
@@ -125,14 +121,14 @@ export function programOfEngine(engine: ProgramEngine): string {
   return `engines/programs/${engine.program.name}.js`
 }
 
-/** The files of an engine's program with its packages, and a key that changes with them. */
+/** An engine's program and dependencies, with a cache key. */
 export async function programBundle(engine: ProgramEngine): Promise<{ files: readonly InputFile[]; key: string }> {
   await checkPart(engine)
   const { part } = engine.program
   const bytes = heldProgram(programOfEngine(engine))
   const files: InputFile[] = [
     { path: PROGRAM_ENTRY, size: bytes.length, content: bytes },
-    // without a sandbox one further up could stand in for a package, and another user can put one in /tmp
+    // Unsandboxed, a package.json that another user planted in /tmp could hijack module resolution.
     { path: 'package.json', size: 2, content: Buffer.from('{}') }
   ]
   const hash = createHash('sha256').update(bytes)
@@ -158,7 +154,7 @@ interface Package {
   readonly version: string
 }
 
-/** A package with all that it needs, as far as it was installed: others are for other systems. */
+/** A package and its installed transitive dependencies. Missing ones are for other platforms. */
 async function neededPackages(packages: string, first: string): Promise<readonly Package[]> {
   const found = new Map<string, Package>()
   const names = [first]
@@ -177,7 +173,7 @@ async function neededPackages(packages: string, first: string): Promise<readonly
   return [...found.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-/** What a program does not read, and would only be copied. */
+/** Files not needed at run time. */
 const UNREAD = /\.(d\.ts|d\.cts|d\.mts|map|md)$/
 
 async function filesBelow(dir: string, target: string): Promise<readonly InputFile[]> {

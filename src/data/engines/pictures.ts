@@ -12,10 +12,10 @@ export const imagesAssembler: Assembler = {
     name: 'images',
     data: 'images',
     summary: 'The pictures of all results, with a page that shows them',
-    about: `Takes the pictures out of the results and adds index.html, a page that shows them all
+    about: `Collects the images from the results and adds index.html, a page that shows them all
 with their names. Other files are left out.`,
     params: {
-      output: { ...OUTPUT, description: 'Name of a zip archive for the pictures and the page; a folder if not given' },
+      output: { ...OUTPUT, description: 'Name of a zip archive for the images and the page; a directory if not given' },
       title: { type: 'string', maxLength: 200, default: 'Pictures', description: 'Heading of the page' }
     },
     example: '--assembler images --input photos/ --out result'
@@ -53,9 +53,9 @@ with their names. Other files are left out.`,
 }
 
 const SHARP = { name: 'pictures', programs: [], part: 'images' } as const
-const WITH_SHARP = 'Needs sharp: "nightshift engine install images" brings it.'
+const WITH_SHARP = 'Needs sharp: "nightshift engine install images" installs it.'
 
-// What these do is in programs/pictures.ts.
+// These engines are implemented in programs/pictures.ts.
 
 export const tilesPartitioner: ProgramEngine = {
   kind: 'partitioner',
@@ -63,12 +63,18 @@ export const tilesPartitioner: ProgramEngine = {
     name: 'tiles',
     data: 'images',
     summary: 'A grid of tiles of each picture, with overlap if you like',
-    about: `Cuts pictures into square tiles, row by row; tiles at the right and lower edge may be smaller.
+    about: `Cuts images into square tiles, row by row; tiles at the right and lower edge may be smaller.
 A chunk is a PNG of 8 or 16 bits, or a TIFF for what PNG cannot hold (float, CMYK, more bands).
-Every page is cut. Pictures may be larger than memory.
+Every page is cut. Images may be larger than memory.
 ${WITH_SHARP}`,
     params: {
-      size: { type: 'integer', minimum: 16, maximum: 8192, default: 512, description: 'Pixels of a side' },
+      size: {
+        type: 'integer',
+        minimum: 16,
+        maximum: 8192,
+        default: 512,
+        description: 'Tile width and height in pixels'
+      },
       overlap: {
         type: 'integer',
         minimum: 0,
@@ -89,8 +95,8 @@ export const mosaicAssembler: ProgramEngine = {
     name: 'mosaic',
     data: 'images',
     summary: 'Tiles in the picture again that they were cut from',
-    about: `Puts the tiles of the partitioner "tiles" together again, without what they share. The app may have
-made each 2, 3, 4 … times as large: then the picture is too. ${WITH_SHARP}`,
+    about: `Puts the tiles of the partitioner "tiles" together again, trimming the overlap. The app may have
+made each 2, 3, 4 … times as large: then the image is too. ${WITH_SHARP}`,
     params: FORMAT_SELECTION,
     example: '--partitioner tiles --assembler mosaic --input photo.jpg --out result'
   }),
@@ -112,8 +118,8 @@ function noPictures(others: readonly string[]): NightshiftError {
 }
 
 /**
- * Names come from apps: they are text here, and never markup or a way out of the folder. So they can become twenty
- * times as long, and the page is never in memory as a whole.
+ * Renders the gallery. App-supplied names are escaped against XSS and path traversal, which can make them twenty times
+ * longer, so the page is streamed.
  */
 async function* pageOf(pictures: AsyncIterable<ZipEntry>, title: string): AsyncIterable<Uint8Array> {
   yield Buffer.from(headOf(title))

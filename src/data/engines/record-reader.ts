@@ -6,7 +6,7 @@ interface RecordRun {
   readonly records: number
 }
 
-/** Tells blank records, which count towards no limit and so stay with the record before them. */
+/** Identifies blank records, which count towards no limit and stay with the preceding record. */
 export type BlankTest = (bytes: Buffer, start: number, end: number) => boolean
 
 /** Reads records from a stream of blocks. */
@@ -45,7 +45,7 @@ export class RecordReader {
     if (!(await this.hasMore())) return undefined
     const block = this.#block as RecordBlock
     const { bytes } = block
-    // where all fits, it does not matter where each record ends
+    // if the whole block fits, record boundaries are not needed
     if (this.#index === 0 && limit.records === Infinity && bytes.length <= limit.bytes)
       return this.#taken(bytes, bytes.length, this.#isBlank(bytes, 0, bytes.length) ? 0 : 1)
     const { ends } = block

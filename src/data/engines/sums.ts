@@ -12,11 +12,10 @@ import type { Warn } from './warnings.ts'
 
 /** Largest result file. */
 const MAX_BYTES = 64 * 1024 * 1024
-/** Most values in a result file: a short one takes a hundred times its length in memory, and the node waits for it. */
+/** Per result file. Parsing is synchronous, and a short value takes a hundred times its length in memory. */
 const MAX_VALUES = 500_000
-/** Objects and lists within each other. */
 const MAX_DEPTH = 100
-/** Largest total. It is held in memory, where a name or value takes so much beside its text. */
+/** Memory limit for the total, and the estimated overhead per value and per object. */
 const MAX_TOTAL_BYTES = 256 * 1024 * 1024
 const VALUE_BYTES = 64
 const FIELDS_BYTES = 192
@@ -69,7 +68,7 @@ async function read(data: AsyncIterable<Uint8Array>, from: string): Promise<stri
 const [QUOTE, BACKSLASH, COMMA, COLON] = [0x22, 0x5c, 0x2c, 0x3a]
 const [LIST, LIST_END, OBJECT, OBJECT_END] = [0x5b, 0x5d, 0x7b, 0x7d]
 
-/** How many names and values a JSON text has, and how deep it is, by its marks outside of texts. */
+/** Measures the value count and depth of JSON without parsing it. */
 class JsonSize {
   values = 1
   deepest = 0
@@ -109,9 +108,9 @@ function parse(text: string, from: string): unknown {
   }
 }
 
-/** An object of the total. A plain one that is given the name "1000" takes room for all numbers below it. */
+/** A Map, because for a key such as "1000" a plain object allocates a dense array. */
 class Fields extends Map<string, unknown> {
-  /** As a plain object has them: numbers first, by their size. */
+  /** Keys in plain-object order: integers first, ascending. */
   names(): readonly string[] {
     const names = [...this.keys()]
     const isIndex = (name: string): boolean => /^(0|[1-9]\d{0,9})$/.test(name)
@@ -159,7 +158,7 @@ class Total {
     return fields
   }
 
-  /** Counts a value that becomes part of the total, with all that is in it. */
+  /** Recursively accounts for the memory of a retained value. */
   #kept(value: unknown): unknown {
     this.#count(value)
     if (Array.isArray(value)) for (const entry of value as unknown[]) this.#kept(entry)
@@ -189,8 +188,8 @@ interface Level {
 const PIECE_CHARS = 64 * 1024
 
 /**
- * JSON with two spaces for each level, in pieces. As one text it could take a hundred times the memory of its values,
- * and the node would wait for it.
+ * Streams JSON indented by two spaces. A single string could take a hundred times the values' memory and block the
+ * event loop.
  */
 export function* jsonPieces(root: unknown): Iterable<Uint8Array> {
   const open: Level[] = []

@@ -12,7 +12,7 @@ import { type BlankTest, RecordReader } from './record-reader.ts'
 
 const DEFAULT_BYTES = 1024 * 1024
 
-/** The most that a chunk may have. */
+/** Per-chunk limits. */
 export interface Cut {
   readonly records: number
   readonly bytes: number
@@ -53,7 +53,7 @@ export const rowsPartitioner: Partitioner = {
     summary: 'Whole rows of CSV, TSV, xlsx, JSON Lines, Parquet or lines, header kept',
     about: `${ABOUT}
 A workbook becomes CSV. A file without rows but with a header is one chunk.
-Parquet needs DuckDB: "nightshift engine install tables" brings it.`,
+Parquet needs DuckDB: "nightshift engine install tables" installs it.`,
     params: { ...COUNT_OR_SIZE, ...ROW_FORMAT, ...TABLE_INPUT },
     alternatives: ['count', 'size'],
     example: '--partitioner rows --param partitioner.count=1000 --input data.csv'
@@ -190,7 +190,7 @@ export async function* cutRecords(
   }
 }
 
-/** What all copies of a header may take: a long one above short rows would make terabytes of a small file. */
+/** Limits header repetition: a long header above short rows could amplify a small file to terabytes. */
 const SPARE_HEADER_BYTES = 256 * 1024 * 1024
 const HEADERS_PER_BYTE = 100
 

@@ -3,7 +3,7 @@ import type { Login } from './locations.ts'
 
 export interface AzureLogin {
   readonly account: string
-  /** only where it is not the account's usual one */
+  /** set only for a non-default endpoint */
   readonly endpoint: string | undefined
   /** a shared access signature, as a query string */
   readonly sas: string | undefined
@@ -17,9 +17,9 @@ export function azureLogin({ accessKey, secretKey, params }: Login): AzureLogin 
   const address = field('BlobEndpoint') ?? /^https?:\/\/[^/?]+/.exec(secret)?.[0]
   const usual = /^https:\/\/(\w+)\.(?:blob|dfs)\.core\.windows\.net\/?$/.exec(address ?? '')?.[1]
   const account = field('AccountName') ?? usual ?? accessKey
-  // it becomes a part of the address
+  // it is interpolated into the host name
   if (!/^[a-z0-9]{3,24}$/.test(account))
-    throw new NightshiftError('NS_E_CONFIG', 'the access key of an azure secret is no name of a storage account', {
+    throw new NightshiftError('NS_E_CONFIG', 'the access key of an azure secret is not a storage account name', {
       remedy: 'store the secret again with the name of the account as its access key'
     })
   const suffix = field('EndpointSuffix')?.replace(/^core\.windows\.net$/, '')

@@ -9,15 +9,14 @@ import type { RemoteStore } from './store-types.ts'
 
 type AzurePlace = Extract<Place, { readonly kind: 'azure' }>
 
-/** Size of the parts of an upload, bytes. Azure takes at most 50,000 of them, so large files need larger ones. */
+/** Minimum upload part size. Azure allows 50,000 parts, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 50_000
-/** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
-/** Names in a page of a list. The library takes seconds for the usual 5000 if they are long, and nothing else runs. */
+/** With the default of 5000, parsing a page of long names blocks the event loop for seconds. */
 const PAGE = { maxPageSize: 500 }
 
-/** Its answers are parsed in turn. A step that is given to the library in the usual way comes after its parser. */
+/** Throttles response parsing. A policy added through the SDK's options would run after its parser. */
 class TurnTakingClient extends BlobServiceClient {
   constructor(url: string, credential: StorageSharedKeyCredential | undefined, options: object) {
     super(url, credential, options)
@@ -44,11 +43,11 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     })
   const { account, endpoint, sas, key: accountKey } = azureLogin(login)
   if (!/^[\w$][\w-]*$/.test(place.container))
-    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is no name of a container`, {
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is not a valid container name`, {
       remedy: 'give the container alone as bucketName, and the folder in it as name'
     })
   const url = ownEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
-  // the library hands it on, though its types do not say so
+  // the SDK forwards `agent`, although its types omit it
   const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
   const container = new TurnTakingClient(
     sas === undefined ? url : `${url}?${sas}`,
@@ -81,12 +80,12 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     },
     async write(key, data, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
-      // not `AbortSignal.any`: Node keeps those for good that still have a listener, as the library leaves one
+      // `AbortSignal.any` would leak: Node retains such signals while they have a listener, and the SDK leaves one
       const over = new AbortController()
       const [abortSignal, stop] = [over.signal, (): void => over.abort()]
       signal.addEventListener('abort', stop)
-      // The library ends no request for a part itself: each would stay in memory after the upload was stopped, or when
-      // the server refuses it before it has read all.
+      // The SDK never aborts part requests, so they would stay in memory after a cancellation or an early error
+      // response.
       const blob = container.getBlockBlobClient(key)
       const stage = blob.stageBlock.bind(blob)
       blob.stageBlock = async (id, body, length, given) => await stage(id, body, length, { ...given, abortSignal })

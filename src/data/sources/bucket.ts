@@ -9,36 +9,36 @@ import type { RemoteFile, RemoteStore } from './store-types.ts'
 
 export interface StoredObject {
   readonly key: string
-  /** undefined where the service decompresses it on the way */
+  /** undefined if the object is decompressed in transit */
   readonly size: number | undefined
-  /** what its service calls this content of it */
+  /** ETag or generation */
   readonly version: string | undefined
 }
 
-/** What the library of a storage service does here. It throws errors as the service gave them. */
+/** Adapter for a storage SDK. Errors are thrown unchanged. */
 export interface Bucket {
   readonly find: (key: string, signal: AbortSignal) => Promise<StoredObject | undefined>
-  /** As the service gives them, page by page. */
+  /** Yields pages in the service's order. */
   readonly list: (prefix: string, signal: AbortSignal) => AsyncIterable<readonly StoredObject[]>
   /** The content from byte `start` on, if it is still the same version. */
   readonly read: (object: StoredObject, start: number, signal: AbortSignal) => Promise<AsyncIterable<Uint8Array>>
-  /** Writes an object, which appears when it is whole. When `data` fails, nothing is left of it. */
+  /** Writes an object atomically. Nothing remains if `data` fails. */
   readonly write: (key: string, data: Readable, size: number, signal: AbortSignal) => Promise<void>
-  /** Why the service refused something, and what to do. Undefined for errors that may go away. */
+  /** The reason and remedy for a permanent error; undefined for a transient one. */
   readonly refusalOf: (error: unknown) => BucketRefusal | undefined
 }
 
 export type BucketRefusal = readonly [why: string, remedy: string]
 
-/** Most files of one input, and characters in their whole names and their versions. */
+/** Limits per input: file count, and total characters of keys and versions. */
 const MAX_FILES = LIMITS.inputFiles
 const MAX_CHARS = 32 * 1024 * 1024
-/** A list with more than this part of either is long. */
+/** A listing counts as large above this fraction of either limit. */
 const LONG_SHARE = 0.05
-/** Most pages of a list that bring no file of it: a service could send them without end. Full ones have 500 or more. */
+/** Limit on pages without a match, since a server could paginate forever. Full pages have at least 500 entries. */
 const MAX_VAIN_PAGES = 1000
 
-/** A place in a bucket: a file, a folder, or all that match a pattern. */
+/** A store for a file, directory or glob pattern in a bucket. */
 export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bucket: Bucket): RemoteStore {
   const name = nameOfPlace(place)
   const told = (code: ErrorCode, error: unknown): unknown => {
@@ -47,7 +47,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
   }
 
   const remoteFile = (object: StoredObject, path: string): RemoteFile => ({
-    // a copy: what was cut out of a name keeps all of it in memory, and a job keeps its paths after its end
+    // copied: a substring retains the whole key, and paths outlive the job
     path: structuredClone(checkRelativePath(path)),
     size: object.size,
     open: async function* (start, signal) {
@@ -73,7 +73,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         await breaks.take()
         signal.throwIfAborted()
         const path = object.key.slice(folder.length)
-        // tools mark empty folders with an object whose name ends with a slash
+        // a key with a trailing slash is a directory marker
         if (path === '' || path.endsWith('/') || !matches(path)) continue
         files.push(remoteFile(object, path))
         chars += object.key.length + (object.version?.length ?? 0)
@@ -88,7 +88,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
           remedy: 'name a folder that has little else, or check the endpoint'
         })
     }
-    // services have orders of their own
+    // listing order varies by service
     return files.sort((a, b) => comparePaths(a.path, b.path))
   }
 
@@ -98,7 +98,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         throw told('NS_E_INPUT_UNREADABLE', error)
       }),
     write: async (path, data, size, signal) => {
-      // a stream that is made too late fails before anybody listens, which would end the process
+      // a stream created after the abort would emit an unhandled error and crash the process
       signal.throwIfAborted()
       const body = Readable.from(data, { objectMode: false, signal })
       try {
@@ -112,19 +112,19 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
   }
 }
 
-/** What to ask a bucket for: it lists by the beginning of names, and the rest is matched here. */
+/** Buckets list by prefix only; the rest of the pattern is matched locally. */
 interface FolderPattern {
-  /** files get their paths from here on; empty or with a `/` at its end */
+  /** base of the relative paths; empty or with a trailing `/` */
   readonly folder: string
-  /** how the names of all wanted files begin */
+  /** common prefix of all matching keys */
   readonly prefix: string
-  /** whether a file below the folder is wanted, by its path there */
+  /** tests a path relative to the base */
   readonly matches: (path: string) => boolean
   /** whether the path may also be the name of one file */
   readonly maybeFile: boolean
 }
 
-/** Reads a path in a bucket: a file, a folder, or a pattern such as `logs/2026-*.gz`. */
+/** Parses a bucket path: a file, a directory, or a pattern such as `logs/2026-*.gz`. */
 function folderPattern(path: string): FolderPattern {
   const special = path.search(/[*?[{]/)
   if (special === -1) {
@@ -136,5 +136,5 @@ function folderPattern(path: string): FolderPattern {
   return { folder, prefix: path.slice(0, special), matches, maybeFile: !path.includes('*') }
 }
 
-/** A path as the beginning of the names of all files below it. */
+/** The key prefix of a directory. */
 const folderName = (path: string): string => (path === '' || path.endsWith('/') ? path : `${path}/`)

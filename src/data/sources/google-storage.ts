@@ -22,9 +22,9 @@ import { skipBytes } from '../../util/skip-bytes.ts'
 
 type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
 
-/** Files up to this size are sent in one request, larger ones in pieces of it, bytes. */
+/** Files up to this size are sent in one request, larger ones in parts of this size. */
 const PART_BYTES = 8 * 1024 * 1024
-/** What a page of a list has. With the notes that their owner can give to files it could have 50 MB. */
+/** Excludes custom metadata, which could grow a page to 50 MB. */
 const LISTED = 'items(name,size,generation,contentEncoding),nextPageToken'
 
 /** Google Cloud Storage with a service account, whose JSON file is the secret key. */
@@ -37,21 +37,21 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
   const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
   const storage = new Storage({
     credentials: accountOf(login.secretKey, apiEndpoint === undefined),
-    // Files need no project. Without one the library would ask this machine's own account, and that of the user it
-    // would put in for each "{{projectId}}" of a name, however long that gets.
+    // A placeholder, as objects need no project. Without one the SDK would consult this machine's credentials; a
+    // user-supplied one would be substituted for every "{{projectId}}" in a name, without a length limit.
     projectId: 'none',
-    // a second try writes the same
+    // our writes are idempotent
     retryOptions: {
       idempotencyStrategy: IdempotencyStrategy.RetryAlways,
-      // the library would not wait as long as `Retry-After` asks; its caller does
+      // the SDK ignores `Retry-After`, so the caller retries those
       retryableErrorFn: error => retryAfterMs(error.response?.headers) === 0 && RETRYABLE_ERR_FN_DEFAULT(error)
     },
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
   })
   const bucket = storage.bucket(place.bucket)
-  // the library puts it into addresses as it is, and would hold a file of any size in memory as the list of the bucket
+  // The SDK does not escape the name in URLs, and could be made to buffer an object of any size as a listing.
   if (!/^\w[\w.-]*$/.test(bucket.name))
-    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is no name of a bucket`, {
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is not a valid bucket name`, {
       remedy: 'give the bucket alone as bucketName, and the folder in it as name'
     })
   const objectOf = ({ name = '', size, generation, contentEncoding }: FileMetadata): StoredObject => ({
@@ -62,7 +62,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
 
   return bucketStore(place, {
     async find(key) {
-      // no file has such a name, and its address would be that of the bucket, or of its list with all notes
+      // invalid names, whose URLs would resolve to the bucket or its full listing
       if (key === '.' || key === '..') return undefined
       try {
         const [metadata] = await bucket.file(key).getMetadata()
@@ -80,7 +80,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
         next = page[1]
       }
     },
-    // not with the stream of the library: it ends the process when it is stopped early, or a refusal breaks off
+    // The SDK's read stream crashes the process when aborted early or when an error response is truncated.
     async read({ key, size, version = '' }, start, signal) {
       const path = `b/${encodeURIComponent(bucket.name)}/o/${encodeURIComponent(key)}`
       const uri = `${storage.baseUrl}/${path}?alt=media&generation=${encodeURIComponent(version)}`
@@ -108,12 +108,12 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
 }
 
 /**
- * The library would send the part that it has begun to its end, and try it again, after the upload was stopped. On a
- * slow line those would pile up in memory, outside of their user's turns.
+ * After an abort the SDK would finish and retry the current part. On a slow connection such parts would accumulate in
+ * memory, outside the user's concurrency limit.
  */
 async function sendInParts(file: File, data: Readable, signal: AbortSignal): Promise<void> {
   const over = new AbortController()
-  // not as an option of the request: there the library puts a signal of its own
+  // the SDK would overwrite a signal passed as a request option
   const adapter = async (request: object, send: (request: object) => Promise<unknown>): Promise<unknown> =>
     await send({ ...request, signal: over.signal })
   file.interceptors.push({ request: options => ({ uri: '', ...options, adapter }) })
@@ -124,7 +124,7 @@ async function sendInParts(file: File, data: Readable, signal: AbortSignal): Pro
   }
 }
 
-/** What the library would send to say who asks. */
+/** The authorization headers that the SDK would send. */
 async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Record<string, string>>> {
   return await new Promise((resolve, reject) => {
     storage.makeAuthenticatedRequest(
@@ -134,18 +134,18 @@ async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Rec
   })
 }
 
-/** How an RSA key begins, in hex: with its numbers, or with the name of its method. */
+/** DER prefix of an RSA key in hex: PKCS#1 or PKCS#8. */
 const RSA_HEAD = /^3082.{4}020100(02|300d06092a864886f70d010101)/
-/** Longest numbers in it, bytes: enough for 4096 bits. */
+/** Size limit of each key component, sufficient for 4096 bits. */
 const MOST_KEY_BYTES = { n: 512, e: 4, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }
 
 /**
- * A private key of usual numbers, and of nothing else. The library signs with it while nothing else runs: a made-up one
- * takes seconds each time, though it is no longer than others.
+ * Re-encodes an RSA key with only its standard, size-checked components. Signing is synchronous, and a crafted key of
+ * normal length can take seconds per signature.
  */
 function usualKey(pem: string): string | undefined {
   const der = Buffer.from(pem.split('-----')[2] ?? '', 'base64')
-  // one of another method can take as long to be read
+  // other key types can be as slow just to parse
   const form = RSA_HEAD.exec(der.toString('hex', 0, 20))?.[1]
   if (form === undefined) return undefined
   const given = createPrivateKey({ key: der, format: 'der', type: form === '02' ? 'pkcs1' : 'pkcs8' })
@@ -155,21 +155,21 @@ function usualKey(pem: string): string | undefined {
   return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' }).toString()
 }
 
-/** @param signs false for an emulator of the owner, which asks for no key */
+/** @param signs false for the owner's emulator, which needs no key */
 function accountOf(json: string, signs: boolean) {
   try {
     const { client_email, private_key: given } = JSON.parse(json) as Record<string, unknown>
     const private_key = typeof given === 'string' && signs ? usualKey(given) : given
     if (typeof client_email === 'string' && typeof private_key === 'string') return { client_email, private_key }
   } catch {
-    // the error below says what is needed
+    // reported below
   }
-  throw new NightshiftError('NS_E_CONFIG', 'the secret key of a gcs secret is no service account', {
+  throw new NightshiftError('NS_E_CONFIG', 'the secret key of a gcs secret is not a service account key', {
     remedy: 'store the whole JSON file of a service account key as the secret key, or use gcp with HMAC keys'
   })
 }
 
-const RIGHTS = 'check the names and the rights of the service account'
+const RIGHTS = 'check the names and the permissions of the service account'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
   401: ['its service does not know this account', RIGHTS],
   403: ['access is denied', RIGHTS],

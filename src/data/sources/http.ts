@@ -8,7 +8,7 @@ import { skipBytes } from '../../util/skip-bytes.ts'
 
 type HttpPlace = Extract<Place, { readonly kind: 'http' }>
 
-/** One file by HTTP. */
+/** A read-only store for a single HTTP URL. */
 export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): RemoteStore {
   const { url, login } = place
   const basic = Buffer.from(`${login?.accessKey ?? ''}:${login?.secretKey ?? ''}`).toString('base64')
@@ -19,47 +19,47 @@ export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): Re
 
   async function get(headers: Readonly<Record<string, string>>, signal: AbortSignal): Promise<Response> {
     const response = await fetch(url, {
-      // each redirect, and each look that is given up, would leave a connection for seconds
+      // otherwise each redirect and abandoned probe would hold a connection for seconds
       dispatcher: dispatcherUntil(signal),
       signal,
       headers: {
-        // a compressed answer has no ranges and no known length
+        // a compressed response has no ranges or known length
         'accept-encoding': 'identity',
         ...(login === undefined ? {} : { authorization: `Basic ${basic}` }),
         ...headers
       }
     }).catch((error: unknown) => {
-      // what went wrong, or the refusal of the network guard, comes wrapped
+      // fetch wraps network errors and SSRF guard rejections
       throw (error as Error).cause ?? error
     })
     if (response.ok) return response
     await response.body?.cancel()
     const { status } = response
-    // servers say so when they are busy; a new try may help
+    // transient, so retryable
     if (status >= 500 || status === 429 || status === 408)
       throw Object.assign(new Error(`its server answered ${status}`), { response })
     throw refused(REASONS[status] ?? `its server answered ${status}`)
   }
 
-  /** what the server called the content when it was read from its beginning */
+  /** validator of the initial response, for If-Range */
   let version: string | undefined
 
   async function* read(start: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     const range = { range: `bytes=${start}-`, ...(version === undefined ? {} : { 'if-range': version }) }
     const response = await get(start === 0 ? {} : range, signal)
     if (start === 0) version = versionOf(response)
-    // a server without ranges sends all again, and so does one with other content
+    // a full response means no range support, or changed content
     const skip = response.status === 206 ? 0 : start
     if (skip > 0 && (version === undefined || version !== versionOf(response))) {
       await response.body?.cancel()
-      throw refused('the line broke, and the file has changed, or its server cannot say whether it did')
+      throw refused('the connection was lost, and the file has changed, or its server cannot say whether it did')
     }
     yield* skipBytes((response.body ?? []) as AsyncIterable<Uint8Array>, skip)
   }
 
   return {
     async list(signal) {
-      // not HEAD: signed addresses allow GET alone
+      // not HEAD: signed URLs allow only GET
       const first = await get({}, signal)
       await first.body?.cancel()
       const length = isCompressed(first) ? null : first.headers.get('content-length')
@@ -87,14 +87,14 @@ const REASONS: Readonly<Record<number, string>> = {
 /** Some servers compress although they are asked not to. */
 const isCompressed = ({ headers }: Response): boolean => (headers.get('content-encoding') ?? 'identity') !== 'identity'
 
-/** What changes with the content. A weak tag does not promise the same bytes. */
+/** A strong ETag, else Last-Modified. A weak ETag does not guarantee identical bytes. */
 function versionOf(response: Response): string | undefined {
   const tag = response.headers.get('etag') ?? 'W/'
   if (isCompressed(response)) return undefined
   return tag.startsWith('W/') ? (response.headers.get('last-modified') ?? undefined) : tag
 }
 
-/** The name the server gives the file, else the end of the address after all redirects. */
+/** The name from Content-Disposition, else the last segment of the final URL. */
 function fileName(response: Response): string {
   const said = response.headers.get('content-disposition') ?? ''
   const encoded = /filename\*=UTF-8''([^;]+)/i.exec(said)?.[1]
@@ -103,7 +103,7 @@ function fileName(response: Response): string {
     try {
       if (name !== undefined && name !== '') return checkRelativePath(decodeURIComponent(name).replaceAll('/', '_'))
     } catch {
-      // a name that cannot be a file's name here; the next one is tried
+      // invalid file name; try the next candidate
     }
   }
   return 'data.bin'

@@ -27,7 +27,7 @@ interface SourceOptions {
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'it does not exist',
   EACCES: 'permission denied',
-  ELOOP: 'a link leads back to itself',
+  ELOOP: 'too many levels of symbolic links',
   ENOSPC: 'no space is left to spool it'
 }
 
@@ -67,14 +67,14 @@ async function openStandardInput({ stdin = process.stdin, signal }: SourceOption
   }
 }
 
-/** The file has no name while it is in use, so nothing remains even when this process is killed. */
+/** Unlinks the file immediately, so nothing remains even if the process is killed. */
 async function openNamelessFile(): Promise<FileHandle> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-stdin-'))
   const file = join(dir, 'stdin')
   try {
     return await open(file, 'wx+', 0o600)
   } finally {
-    // not by `rm`: in a program that uses the library, `TMPDIR` may be a folder where others can swap this one
+    // no recursive `rm`: an embedding program's `TMPDIR` may let other users swap the directory (TOCTOU)
     await removeFile(file)
     await rmdir(dir)
   }
@@ -82,7 +82,7 @@ async function openNamelessFile(): Promise<FileHandle> {
 
 const READ_BYTES = 256 * 1024
 
-/** A stream would close the file when its reader leaves early, and others could not read it again. */
+/** Uses positional reads, since an abandoned stream would close the shared handle. */
 async function* readCopy(
   file: FileHandle,
   size: number,
@@ -98,7 +98,7 @@ async function* readCopy(
   }
 }
 
-/** What file managers leave in folders. It is not data, and an app would fail on it. */
+/** File manager metadata, on which an app would fail. */
 const LEFT_BY_SYSTEMS: ReadonlySet<string> = new Set(['.DS_Store', 'Thumbs.db', 'desktop.ini'])
 
 async function listFiles(path: string): Promise<SourceFile[]> {

@@ -2,11 +2,11 @@ import { kindOf } from '../../model/address.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 
-/** What a user stored to get into a place. */
+/** A user's stored credentials for remote storage. */
 export interface Login {
   readonly accessKey: string
   readonly secretKey: string
-  /** `endpoint` and `region` of a service that speaks S3, where the location does not say them; `sessionToken` */
+  /** `sessionToken`, and the default `endpoint` and `region` of an S3-compatible service */
   readonly params: Readonly<Record<string, string>>
 }
 
@@ -25,7 +25,7 @@ export type Place =
   | { readonly kind: 'azure'; readonly container: string; readonly path: string; readonly login?: Login }
   | { readonly kind: 'http'; readonly url: string; readonly login?: Login }
 
-/** Services that speak S3 behind an address of their own. */
+/** Defaults of S3-compatible services. */
 const S3_SERVICES: Readonly<Record<string, { readonly endpoint?: string; readonly region: string }>> = {
   aws: { region: 'us-east-1' },
   s3: { region: 'us-east-1' },
@@ -34,9 +34,8 @@ const S3_SERVICES: Readonly<Record<string, { readonly endpoint?: string; readonl
 }
 
 /**
- * Finds out what a remote location means.
- * @param login what is needed to get in there
- * @throws NS_E_CONFIG naming what is missing
+ * Validates and resolves a remote location.
+ * @throws NS_E_CONFIG naming the missing parameter
  */
 export function placeOf(location: DataLocation, login: Login | undefined): Place {
   const kind = kindOf(location)
@@ -51,30 +50,30 @@ export function placeOf(location: DataLocation, login: Login | undefined): Place
     )
   }
   const path = text('name').replace(/^\/+/, '')
-  // no address can have half of a character, and Google's library would give neither an answer nor an error for good
+  // a lone surrogate cannot be URL-encoded, and hangs Google's SDK
   if (!path.isWellFormed())
-    throw new NightshiftError('NS_E_CONFIG', 'params.name is no valid text', { remedy: 'send whole characters' })
+    throw new NightshiftError('NS_E_CONFIG', 'params.name is not valid Unicode', { remedy: 'remove lone surrogates' })
   const known = login === undefined ? {} : { login }
   if (kind === 'url') {
     const url = required('url')
     if (/^https?:\/\//i.test(url) && URL.canParse(url)) return { kind: 'http', url, ...known }
-    throw new NightshiftError('NS_E_CONFIG', 'params.url is no address of a file', { remedy: 'use https://HOST/FILE' })
+    throw new NightshiftError('NS_E_CONFIG', 'params.url is not an HTTP(S) URL', { remedy: 'use https://HOST/FILE' })
   }
   if (kind === 'gcs') return { kind, bucket: required('bucketName'), path, ...known }
   if (kind === 'azure') return { kind, container: required('bucketName'), path, ...known }
   const service = S3_SERVICES[kind]
   if (service === undefined) {
-    throw new NightshiftError('NS_E_CONFIG', `"${location.dataSourceDescriptor}" is no kind of place for data`, {
+    throw new NightshiftError('NS_E_CONFIG', `"${location.dataSourceDescriptor}" is not a known storage type`, {
       remedy: 'use s3, gcs, azure, gcp, storj, url, file, bucket or bypass'
     })
   }
   const endpoint = text('endpoint') || login?.params['endpoint'] || service.endpoint
   if (endpoint !== undefined && !URL.canParse(endpoint))
-    throw new NightshiftError('NS_E_CONFIG', `the endpoint "${endpoint}" is no address`, { remedy: 'use https://HOST' })
+    throw new NightshiftError('NS_E_CONFIG', `the endpoint "${endpoint}" is not a URL`, { remedy: 'use https://HOST' })
   const region = text('cloudRegion') || login?.params['region'] || service.region
-  // it becomes a part of the address
+  // it is interpolated into the host name
   if (!/^[a-z\d][a-z\d-]{0,62}$/i.test(region))
-    throw new NightshiftError('NS_E_CONFIG', `"${region}" is no region`, { remedy: 'name one such as eu-west-1' })
+    throw new NightshiftError('NS_E_CONFIG', `"${region}" is not a region`, { remedy: 'name one such as eu-west-1' })
   return {
     kind: 's3',
     bucket: required('bucketName'),
@@ -85,7 +84,7 @@ export function placeOf(location: DataLocation, login: Login | undefined): Place
   }
 }
 
-/** A place as people name it. It never has a password in it. */
+/** The display URL of a location, without credentials. */
 export function nameOfPlace(place: Place): string {
   if (place.kind === 's3') return `s3://${place.bucket}/${place.path}`
   if (place.kind === 'gcs') return `gs://${place.bucket}/${place.path}`

@@ -24,7 +24,7 @@ for (const [address, bits] of [
   ['10.0.0.0', 8],
   ['100.64.0.0', 10],
   ['127.0.0.0', 8],
-  // Azure tells a machine its secrets there
+  // Azure's platform endpoint, which serves VM secrets
   ['168.63.129.16', 32],
   ['169.254.0.0', 16],
   ['172.16.0.0', 12],
@@ -49,20 +49,20 @@ for (const [address, bits] of [
   INNER.addSubnet(address, bits, 'ipv6')
 
 /**
- * True for loopback, private and link-local addresses, in every spelling: those of the coordinator's own network. Also
- * for the public ones of this machine and its network: what connects to them from here comes past the firewall.
+ * True for loopback, private and link-local addresses in any notation. Also true for public addresses on this
+ * machine's subnets, since connections from here bypass their firewall.
  */
 export function isInnerAddress(ip: string): boolean {
   const family = isIPv6(ip) ? 'ipv6' : 'ipv4'
   return INNER.check(ip, family) || ownNetworks().check(ip, family)
 }
 
-/** True for public IPv4 addresses of the machine's network. At a provider of servers, anybody can rent one. */
+/** True for public IPv4 addresses on this machine's subnets. At a hosting provider anyone can rent one. */
 export function isPublicNeighbour(ip: string): boolean {
   return ownNetworks('ipv4').check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')
 }
 
-/** They may change at any time, and to ask for them takes no longer than looking a name up. */
+/** Not cached: interfaces can change at any time, and listing them costs no more than a DNS lookup. */
 function ownNetworks(only?: 'ipv4'): BlockList {
   const own = new BlockList()
   for (const { address, bits, family } of publicNetworks())
@@ -70,10 +70,10 @@ function ownNetworks(only?: 'ipv4'): BlockList {
   return own
 }
 
-/** No IPv4 network is wider. A tunnel that says so means the internet behind it. */
+/** No real IPv4 subnet is wider. A shorter prefix is a tunnel's route to the internet. */
 const FEWEST_BITS = 8
 
-/** The networks of this machine that have public addresses, as in a university. */
+/** This machine's subnets with public addresses, as at a university. */
 export function publicNetworks(): readonly { address: string; bits: number; family: 'ipv4' | 'ipv6' }[] {
   return Object.values(networkInterfaces())
     .flatMap(found => found ?? [])
@@ -85,7 +85,7 @@ export function publicNetworks(): readonly { address: string; bits: number; fami
     .filter(({ address, family }) => !INNER.check(address, family))
 }
 
-/** Throws where a host has an address that is closed to users. */
+/** Throws if users may not connect to the address. */
 type CheckAddress = (host: string, ip: string) => void
 
 const refusingInner =
@@ -94,13 +94,13 @@ const refusingInner =
     const ofRouters = new BlockList()
     for (const address of routers()) ofRouters.addAddress(address)
     if (!isInnerAddress(ip) && !ofRouters.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
-    // not where: any user could look up all names of that network
+    // omits the IP, so that users cannot enumerate internal DNS
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
       remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
     })
   }
 
-/** Looks a name up. It is refused when any of its addresses is. */
+/** A DNS lookup that fails if any resolved address is blocked. */
 const guardedLookup =
   (check: CheckAddress): LookupFunction =>
   (host, options, done) => {
@@ -118,15 +118,15 @@ const guardedLookup =
       )
   }
 
-/** An address that is written as numbers is never looked up, so it is checked before the connection. */
+/** IP literals bypass the lookup, so they are checked before connecting. */
 function checkNumbers(host: string, check: CheckAddress): void {
   const ip = withoutBrackets(host)
   if (isIP(ip) !== 0) check(ip, ip)
 }
 
 /**
- * Checks a target before a proxy is asked for it. The proxy looks a name up again and may get another address. TLS
- * would then fail on the certificate; without TLS, the proxy is given the checked address instead of the name.
+ * Checks a target before proxying. The proxy resolves the name again (DNS rebinding): with TLS the certificate check
+ * catches that; without TLS the proxy is given the checked IP instead.
  */
 async function checkedHost({ protocol, hostname }: Target, check: CheckAddress): Promise<string> {
   const found = await addressesOfName(withoutBrackets(hostname)).catch(() => {
@@ -140,8 +140,8 @@ async function checkedHost({ protocol, hostname }: Target, check: CheckAddress):
 }
 
 /**
- * The address of a service that a secret names in place of the usual one, for a library that makes its own connections.
- * @throws NS_E_CONFIG where that is not allowed
+ * Checks a secret's custom endpoint for an SDK whose connections bypass the guard.
+ * @throws NS_E_CONFIG if custom endpoints are not allowed
  */
 export function ownEndpoint(endpoint: string | undefined, { allowsEndpoints }: Connections): string | undefined {
   if (endpoint === undefined || allowsEndpoints) return endpoint
@@ -150,27 +150,27 @@ export function ownEndpoint(endpoint: string | undefined, { allowsEndpoints }: C
   })
 }
 
-/** How connections to addresses that users name are made. */
+/** HTTP clients for user-supplied URLs, guarded against SSRF. */
 export interface Connections {
-  /** whether libraries that make their own, which nothing here guards, may be told where to */
+  /** whether SDKs that bypass the guard may use custom endpoints */
   readonly allowsEndpoints: boolean
   readonly dispatcher: Dispatcher
-  /** One that keeps no connection for later, and gives up one that is not made yet when its signal aborts. */
+  /** A dispatcher without connection reuse, whose pending connects abort with the signal. */
   readonly dispatcherUntil: (signal: AbortSignal) => Dispatcher
   readonly httpAgent: HttpAgent
   readonly httpsAgent: HttpsAgent
   readonly close: () => Promise<void>
 }
 
-/** Longest silence in the middle of an answer, milliseconds. */
+/** Inactivity timeout within a response. */
 export const SILENCE_MS = 60_000
-/** How long a connection is kept that is not in use, milliseconds: its server could leave thousands open for good. */
+/** Keep-alive timeout. Without it a server could hold thousands of connections open. */
 export const IDLE_MS = 4_000
 
 /**
- * Opens connections for users' data.
- * @param allowInner whether they may lead into the coordinator's own network. If not, each redirect is checked, too.
- * @param routers the public IPv4 addresses of that network's routers, which show their settings there to those inside
+ * Creates the HTTP clients for user data.
+ * @param allowInner whether private addresses are allowed; if not, redirects are checked too
+ * @param routers public IPv4 addresses of local routers, which serve their admin pages there to the LAN
  */
 export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
   const refuse = allowInner ? () => undefined : refusingInner(routers)
@@ -179,7 +179,7 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
     requireSpareFiles()
   }
   const lookup = guardedLookup(check)
-  // users take turns elsewhere: in a line for sockets Node would keep requests that were stopped, with their data
+  // No socket limit: Node's queue would retain aborted requests and their data. Concurrency is limited elsewhere.
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
   const tunnel = tunnelByEnvironment(allowInner ? undefined : async target => await checkedHost(target, check))
   const dispatcherUntil = (signal?: AbortSignal): Dispatcher =>
@@ -211,7 +211,7 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
 
 function guardedDispatcher(check: CheckAddress, tunnel: Tunnel, signal?: AbortSignal): Dispatcher {
   const dial = connectorInTurns({ lookup: guardedLookup(check), tunnel }, signal)
-  // a server that is asked to close may not say where its content ends, and a broken line would look like that end
+  // with `Connection: close` a server may omit the length, making truncation undetectable
   const idleMs = signal === undefined ? IDLE_MS : 1
   return boundedDispatcher({
     bodyTimeout: SILENCE_MS,
@@ -246,10 +246,10 @@ function checkConnections(agent: HttpAgent, check: CheckAddress, tunnel: Tunnel)
   const protocol = agent instanceof HttpsAgent ? 'https:' : 'http:'
   agent.createConnection = (options, done) => {
     const fail = (error: unknown): void => {
-      // Node has begun a list of connections to it, and would keep that for good
+      // Node would leak the empty socket list for this host
       const name = agent.getName(options)
       if (agent.sockets[name]?.length === 0) Reflect.deleteProperty(agent.sockets, name)
-      // the request fails with it, as with any error of a connection
+      // fails the request like any connection error
       done?.(error as Error, new Socket())
     }
     try {
@@ -269,7 +269,7 @@ function checkAnswers(agent: HttpAgent): void {
   const add = inner.addRequest.bind(agent)
   inner.addRequest = (request, ...rest) => {
     refusePadding(request)
-    // Node would close such a request with neither an answer nor an error: its job would wait for good, past its end
+    // Node would close the request without a response or an error, hanging the job past its timeout
     request.once('upgrade', (_, socket) => {
       socket.destroy()
       request.emit('error', new Error('its server answered with a change to another protocol'))
@@ -278,7 +278,7 @@ function checkAnswers(agent: HttpAgent): void {
   }
 }
 
-/** Node reads on where a connection is not in use, and each byte restarts its idle time: it would never end. */
+/** Closes idle sockets that receive data. Each byte would otherwise reset the idle timeout (slowloris). */
 function requireIdleSilence(agent: HttpAgent): void {
   const keep = agent.keepSocketAlive.bind(agent)
   const reuse = agent.reuseSocket.bind(agent)

@@ -7,7 +7,7 @@ import type { Place } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 import type { RemoteFile, RemoteStore } from './store-types.ts'
 
-/** Opens a place. The library of its service is loaded only here. A new service is added here. */
+/** Opens a remote store, loading its SDK lazily. Add new services here. */
 export async function openRemoteStore(place: Place, connections: Connections): Promise<RemoteStore> {
   switch (place.kind) {
     case 's3':
@@ -21,7 +21,7 @@ export async function openRemoteStore(place: Place, connections: Connections): P
   }
 }
 
-/** Tries without success before a place is given up. */
+/** Consecutive failures before giving up. */
 const MAX_TRIES = 6
 const WAIT: Backoff = { firstMs: 250, mostMs: 10_000 }
 const MAX_RETRY_AFTER_MS = 15 * 60_000
@@ -30,8 +30,8 @@ const MAX_RETRY_AFTER_MS = 15 * 60_000
 type ResponseError = Partial<Record<'response' | '$response', { readonly headers?: object }>>
 
 /**
- * Reads a remote file to its end. When the line breaks, it goes on at the byte where it stopped.
- * @throws NS_E_INPUT_UNREADABLE when nothing more comes, or at once for a reason that a new try would not change
+ * Streams a remote file, resuming at the current offset after a connection failure.
+ * @throws NS_E_INPUT_UNREADABLE when retries are exhausted or the error is permanent
  */
 export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   let at = 0
@@ -60,14 +60,14 @@ export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): As
 }
 
 interface Patience {
-  /** of the error when all tries have failed */
+  /** error code once retries are exhausted */
   readonly code: ErrorCode
-  /** what could not be done, for people */
+  /** prefix of the error message */
   readonly what: string
   readonly signal: AbortSignal
 }
 
-/** Does something with a remote place, and does it again when it fails for a reason that may go away. */
+/** Runs a remote operation, retrying transient failures. */
 export async function untilDone<T>(work: () => Promise<T>, patience: Patience): Promise<T> {
   for (let failures = 1; ; failures++) {
     try {
@@ -78,7 +78,7 @@ export async function untilDone<T>(work: () => Promise<T>, patience: Patience): 
   }
 }
 
-/** Waits a while. Throws when a new try makes no sense. */
+/** Backs off, or throws if the error is permanent or retries are exhausted. */
 async function beforeNextTry({ code, what, signal }: Patience, failures: number, error: unknown): Promise<void> {
   if (signal.aborted || error instanceof NightshiftError) throw error
   if (failures >= MAX_TRIES)

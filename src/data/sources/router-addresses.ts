@@ -2,32 +2,31 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { deadline } from '../../util/deadline.ts'
 
-/** Many homes have a router of their own behind that of their provider. */
+/** Allows for double NAT. */
 const HOPS = 2
-/** That of traceroute, at which nothing listens. */
+/** The traceroute port, on which nothing listens. */
 const CLOSED_PORT = 33434
 const ANSWER_MS = 200
-/** No machine has it: where it is refused too, a firewall answers for all addresses. */
+/** An unassigned control address. If it is refused too, a firewall is responding for all addresses. */
 const NO_MACHINE = '203.0.113.1'
-/** A router refuses about six packets at once. */
+/** Routers rate-limit ICMP errors to a burst of about six. */
 const TRIED_AT_ONCE = 4
 const AGAIN_MS = 30_000
-/** Beyond so many, those go that no peer names any more. */
+/** Above this count, addresses that no peer reports any more are evicted. */
 const MOST_KEPT = 16
 
 /**
- * The public addresses of this machine's routers, which show their settings there to those inside. Peers tell them and
- * may lie, to keep apps from an honest server. So one counts only when it refuses a packet that gets no farther than
- * the routers.
+ * Finds the public addresses of local routers, which serve their admin pages there to the LAN. Peers report the
+ * candidates and may lie to get an honest server blocked, so an address counts only if it refuses a TTL-limited probe.
  */
 export class RouterAddresses {
   readonly #seenAt: () => readonly string[]
-  /** they are not tried again, as an app can keep a router from answering */
+  /** never probed again, since an app could suppress the router's response */
   readonly #found = new Set<string>()
-  /** when the others were last tried, in the order of their turns: liars can outvote an address, and not pass it */
+  /** last probe times in FIFO order, so that malicious peers can outvote an address but not starve it */
   readonly #triedAtMs = new Map<string, number>()
 
-  /** @param seenAt where peers say that they see this machine, the likeliest first */
+  /** @param seenAt this machine's addresses as observed by peers, most likely first */
   constructor(seenAt: () => readonly string[]) {
     this.#seenAt = seenAt
   }
@@ -36,7 +35,7 @@ export class RouterAddresses {
     return [...this.#found]
   }
 
-  /** Tries what peers have named. It waits only where an address does not answer. */
+  /** Probes the reported addresses. Waits only for those that do not respond. */
   async look(): Promise<void> {
     const named = this.#seenAt()
     const open = this.#takeTurns(named.filter(address => !this.#found.has(address)))
@@ -48,7 +47,7 @@ export class RouterAddresses {
       if (this.#found.size > MOST_KEPT && !named.includes(address)) this.#found.delete(address)
   }
 
-  /** Those that are to be tried now. They go to the end of the line. */
+  /** Returns the addresses due for a probe and moves them to the back of the queue. */
   #takeTurns(addresses: readonly string[]): readonly string[] {
     const [line, nowMs] = [this.#triedAtMs, performance.now()]
     for (const address of line.keys()) if (!addresses.includes(address)) line.delete(address)

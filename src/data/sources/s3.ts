@@ -24,43 +24,42 @@ import type { RemoteStore } from './store-types.ts'
 type S3Place = Extract<Place, { readonly kind: 's3' }>
 type Command = Parameters<S3Client['send']>[0]
 
-/** Size of the parts of an upload, bytes. S3 takes at most 10,000 of them, so large files need larger ones. */
+/** Minimum upload part size. S3 allows 10,000 parts, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 10_000
-/** Parts on their way at a time. */
 const PARTS_AT_ONCE = 4
-/** They are written in pieces of this size, bytes. */
+/** Size of each socket write. */
 const PIECE_BYTES = 128 * 1024
 const CONNECT_MS = 10_000
-/** How long a stopped upload waits to learn its id, and then to have its parts removed, milliseconds. */
+/** Grace period for an aborted upload to receive its id, and again to delete its parts. */
 const TIDY_MS = 3000
-/** Longest answer that is a list, bytes: the library holds it whole. A list of 1000 long names has 2 million. */
+/** The SDK buffers whole responses. A listing of 1000 long keys is 2 MB. */
 const ANSWER_BYTES = 4 * 1024 * 1024
-/** The same for one that is no list: the jobs of one user wait for hundreds of those at a time. */
+/** Limit for other responses, of which one user may have hundreds in flight. */
 const SHORT_ANSWER_BYTES = 256 * 1024
 /**
- * Most tags in it, attributes, characters that stand for others, and ends of lines: the library reads a million a
- * second, and nothing else runs meanwhile. Such a list has 30,000.
+ * Limit on tags, attributes, entities and line endings. The SDK parses a million per second, synchronously; a full
+ * listing has 30,000.
  */
 const ANSWER_PARTS = 200_000
-/** Longest text between two tags: the library takes seconds for one of many millions. A name has up to 6000. */
+/** A text node of many megabytes takes seconds to parse. An escaped key has up to 6000 characters. */
 const ANSWER_TEXT = 64 * 1024
-/** Longest name or token in a request, characters. A name has up to 1024, and a token may hold one. */
+/** Limit for a key or token in a request. A key has up to 1024 characters, and a token may embed one. */
 const ASKED_CHARS = 8192
 
-/** S3, and all services that speak it. Only the job's own keys are used, never those of this machine. */
+/** S3 and compatible services. Uses only the job's credentials, never this machine's. */
 export function openS3(place: S3Place, connections: Connections): RemoteStore {
   return bucketStore(place, s3Bucket(place.bucket, clientFor(place, connections)))
 }
 
-/** The client is never destroyed: that would break the connections of all others. */
+/** The client is never destroyed, since its agents are shared. */
 function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent }: Connections): S3Client {
-  // it would tell the owner of this machine that a later version of the library needs a later Node
+  // silences the SDK's Node deprecation warning
   process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] = 'true'
   const client = new S3Client({
     region,
     followRegionRedirects: true,
-    // no signal would end the request for the session of a directory bucket
+    // the session request of a directory bucket cannot be aborted
     disableS3ExpressSessionAuth: true,
     ...(endpoint === undefined ? {} : { endpoint, forcePathStyle: true }),
     ...(login === undefined
@@ -76,7 +75,7 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
   })
-  // its own keeps each region for good, with all of the text that it was cut out of
+  // the default provider caches every region forever, retaining its parent string
   client.config.region = async () => region.replace(/^fips-|-fips$/, '')
   const send = client.send.bind(client)
   return Object.assign(client, {
@@ -89,13 +88,13 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
   })
 }
 
-/** Tokens and ids go back to the service that chose them. To sign one of megabytes stops the process for seconds. */
+/** The server chooses tokens and ids. Signing a multi-megabyte one would block the event loop for seconds. */
 function requireShortTexts({ input }: Command): void {
   if (Object.values(input).some(value => typeof value === 'string' && value.length > ASKED_CHARS))
     throw strange('a very long name or token')
 }
 
-/** Node counts the time of one long write as silence: on a slow line, no part would ever arrive. */
+/** Node counts one long write as inactivity, so parts would always time out on a slow connection. */
 function sendInPieces(command: Command): void {
   command.middlewareStack.add(
     next => async args => {
@@ -105,7 +104,7 @@ function sendInPieces(command: Command): void {
       const pieces = Array.from({ length: Math.ceil(body.length / PIECE_BYTES) }, (_, i) =>
         body.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)
       )
-      // a copy, as a second try needs all of the body again
+      // copied, since a retry needs the whole body
       return await next({ ...args, request: { ...request, body: Readable.from(pieces) } })
     },
     { step: 'deserialize', priority: 'low' }
@@ -114,8 +113,7 @@ function sendInPieces(command: Command): void {
 
 function boundAnswer(command: Command, signal: AbortSignal): void {
   let latest: Readable | undefined
-  // The library gives up on an answer whose head it cannot read, and leaves the connection open: a service could keep
-  // one for each try at each file.
+  // The SDK leaks the connection if it cannot parse the response headers, once per try and file.
   command.middlewareStack.add(
     next => async args =>
       await next(args).catch((error: unknown) => {
@@ -146,32 +144,32 @@ async function* shortAnswer(
   isRefusal: boolean,
   signal: AbortSignal
 ): AsyncGenerator<Uint8Array> {
-  const answer = await gather(body, most, () => strange('an answer without end'))
+  const answer = await gather(body, most, () => strange('an oversized response'))
   await turnToParse(answer.length, signal)
   const asWritten = answer.toString('latin1')
   const text = asWritten.toLowerCase()
-  // at each of them the library copies the whole answer: many would keep it busy for hours
-  if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('an answer of several documents')
-  if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('an answer of very many parts')
+  // the SDK copies the whole response for each DOCTYPE, which could take hours
+  if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('a response of several documents')
+  if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('too many XML tokens')
   if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
-  // S3 refuses with the status 200 too
+  // S3 also reports errors with status 200
   if (isRefusal || text.endsWith('</error>')) yield plainRefusal(answer.toString('utf8'))
-  else if (ODD_TAG.test(asWritten)) throw strange('an answer that is no XML')
+  else if (ODD_TAG.test(asWritten)) throw strange('malformed XML')
   else yield answer
 }
 
 const [NAME, BLANK] = ['[A-Za-z_][\\w:.-]*', '[ \\t\\r\\n]']
 const ATTRIBUTE = `${BLANK}+${NAME}${BLANK}*=${BLANK}*(?:"[^"<]*"|'[^'<]*')`
-/** The library takes numbers as names, too. V8 makes room for all below each: one list could take 2 GiB of memory. */
+/** The SDK accepts numeric names, for which V8 allocates dense arrays: up to 2 GiB for one listing. */
 const ODD_TAG = new RegExp(`<(?![/?]|!--|!\\[CDATA\\[|!DOCTYPE|${NAME}(?:${ATTRIBUTE})*${BLANK}*/?>)`)
 
 /**
- * A refusal with a usual code and message, and nothing else. The library keeps each code with a "#" for good, with all
- * of the text around it, and gives its errors all other tags as fields.
+ * Reduces an error response to a well-formed code and message. The SDK caches any code containing "#" forever,
+ * retaining the response, and copies other tags onto its errors.
  */
 function plainRefusal(text: string): Buffer {
   const tags = [/<Code>[A-Z][\w.]{0,99}<\/Code>/, /<Message>[^<]{1,2000}<\/Message>/].map(tag => tag.exec(text)?.[0])
-  // it would take one of fewer than 16 bytes for a success
+  // the SDK treats a body under 16 bytes as success
   return Buffer.from(`<?xml version="1.0"?><Error>${tags.join('')}</Error>`)
 }
 
@@ -179,8 +177,8 @@ const strange = (what: string): NightshiftError =>
   new NightshiftError('NS_E_INPUT_UNREADABLE', `its service sends ${what}`, { remedy: 'check the endpoint' })
 
 /**
- * The client for one upload. The library ends none of its requests itself: each would keep its part in memory for as
- * long as the server likes, after the upload was stopped, or when the server answers before it has read all.
+ * A client whose requests abort with the upload. The SDK never aborts them, so after a cancellation or an early
+ * response the server could pin their parts in memory.
  */
 function endingWith(signal: AbortSignal, client: S3Client): S3Client {
   const send = async (command: Command): Promise<unknown> => {
@@ -205,7 +203,7 @@ function endingWith(signal: AbortSignal, client: S3Client): S3Client {
 }
 
 function s3Bucket(Bucket: string, client: S3Client): Bucket {
-  /** Parts of an upload that a crash broke off would cost storage for good. */
+  /** Parts orphaned by a crash would be billed indefinitely. */
   async function abortEarlierUploads(Key: string, abortSignal: AbortSignal): Promise<void> {
     const { Uploads = [] } = await client.send(new ListMultipartUploadsCommand({ Bucket, Prefix: Key }), {
       abortSignal
@@ -214,18 +212,18 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       if (key === Key) await client.send(new AbortMultipartUploadCommand({ Bucket, Key, UploadId }), { abortSignal })
   }
 
-  /** A copy, as a text that was cut out of a page keeps all of it in memory while the next one is waited for. */
+  /** Returns a clone, since substrings would retain the whole response while the next page loads. */
   async function pageOf(Prefix: string, ContinuationToken: string | undefined, abortSignal: AbortSignal) {
-    // some services send more unless they are told
+    // some services default to larger pages
     const query = new ListObjectsV2Command({ Bucket, Prefix, ContinuationToken, MaxKeys: 1000 })
     const { Contents = [], NextContinuationToken: next } = await client.send(query, { abortSignal })
-    // tags within a value make it an object
+    // nested tags would parse as an object
     const objects = Contents.map(({ Key = '', Size = 0, ETag }) => ({
       key: Key,
       size: Number(Size),
       version: typeof ETag === 'string' ? ETag : undefined
     }))
-    if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw strange('a size that no file has')
+    if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw strange('an invalid object size')
     return structuredClone({ objects, next })
   }
   return {
@@ -253,7 +251,7 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     },
     async write(Key, Body, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
-      // a key may lack the right to list uploads
+      // the credentials may lack permission to list uploads
       if (size > partSize) await abortEarlierUploads(Key, signal).catch(() => undefined)
       signal.throwIfAborted()
       const params = { Bucket, Key, Body }
@@ -268,7 +266,7 @@ const OTHER_REGION: BucketRefusal = [
   'its service refuses the region',
   'set cloudRegion, or the region in the secret, to that of the bucket'
 ]
-/** The answer to HEAD does not say why. */
+/** A HEAD response carries no reason. */
 const UNCLEAR: BucketRefusal = [
   'its service refuses the region, the name of the bucket, or an expired session token',
   'set cloudRegion, or the region in the secret, to that of the bucket, check its name, or store fresh keys'
@@ -297,7 +295,7 @@ const REASONS: Readonly<Record<string, BucketRefusal>> = {
 function refusalOf(error: unknown): BucketRefusal | undefined {
   const { name, $metadata } = error as S3ServiceException
   if (REASONS[name] !== undefined) return REASONS[name]
-  // the answer to HEAD has no body that would say more
+  // a HEAD response has no body, so only the status is known
   if ($metadata?.httpStatusCode === 403) return REASONS['AccessDenied']
   return $metadata?.httpStatusCode === 400 && name === 'Unknown' ? UNCLEAR : undefined
 }

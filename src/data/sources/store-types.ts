@@ -1,23 +1,19 @@
-/** A file at a place outside of this machine. */
 export interface RemoteFile {
   /** relative, `/`-separated */
   readonly path: string
-  /** absent where the place does not say it before the last byte */
+  /** absent if not known in advance */
   readonly size?: number
   /** The content from byte `start` on. */
   readonly open: (start: number, signal: AbortSignal) => AsyncIterable<Uint8Array>
 }
 
-/**
- * A place outside of this machine, opened with the job's own keys. It throws a NightshiftError for a reason that a new
- * try would not change, and any other error for the rest.
- */
+/** Remote storage, opened with the job's credentials. A NightshiftError is permanent; any other error is retryable. */
 export interface RemoteStore {
   /**
-   * The files there: one, those of a folder, or those that match a pattern. Empty when there is none.
-   * @param whileLong is waited for before a list that takes much memory goes on
+   * Lists the file, directory or pattern. Empty if nothing matches.
+   * @param whileLong awaited before a large listing continues, for backpressure
    */
   readonly list: (signal: AbortSignal, whileLong?: () => Promise<void>) => Promise<readonly RemoteFile[]>
-  /** Writes a file below the folder of the place. It appears when it is whole. */
+  /** Atomically writes a file below the location. */
   readonly write: (path: string, data: AsyncIterable<Uint8Array>, size: number, signal: AbortSignal) => Promise<void>
 }

@@ -17,10 +17,9 @@ import { peek } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
 import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
 
-// An engine that looks into data runs in a process of its own. Whatever a stranger's file makes of it, the job fails
-// and the node goes on.
+// Engines that parse data run in a child process, so a malicious file can fail the job but not the node.
 
-/** Engines that only pass bytes on. They need no process, which takes a tenth of a second to start. */
+/** Engines that only copy bytes run in-process, saving 100 ms of startup. */
 const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'concat']
 
 export const ENGINE_PROCESS = 'engines/process/main.js'
@@ -28,13 +27,13 @@ export const ENGINE_PROCESS = 'engines/process/main.js'
 export interface ProcessLimits {
   readonly memoryMiB: number
   readonly scratch?: ScratchDisk
-  /** longest time that it may compute without a break, milliseconds */
+  /** how long it may block its event loop */
   readonly silentMs: number
-  /** Resolves when it may start, with what is to be called at its end. */
+  /** Acquires a concurrency permit and returns its release function. */
   readonly enter: (signal: AbortSignal) => Promise<() => void>
 }
 
-/** What a partitioner's process sends before the bytes of a chunk, and after them. */
+/** Markers sent before and after the bytes of a chunk. */
 type ChunkEnd = 'chunk' | 'end'
 
 /** Stands for bytes of a chunk that the node reads from an input file itself. */
@@ -45,10 +44,10 @@ export interface SourceRange {
 
 export type ChunkItem = Uint8Array | SourceRange | ChunkEnd
 
-/** A list, so that a batch is weighed by its files. */
+/** A tuple, so that batching counts each file. */
 export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 
-/** The same partitioner, out of the way of its node. */
+/** Wraps a partitioner to run in a child process. */
 export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
   if (PLAIN.includes(engine.name)) return engine.partition
   return async function* (source, params, { signal, warn, ...options }) {
@@ -82,7 +81,7 @@ interface ScanOptions {
   readonly onProgress?: (bytes: number) => void
 }
 
-/** Runs `scanChunks` in a process, which reads files with a `hostPath` itself: the link is far slower than a disk. */
+/** Runs `scanChunks` in a child process, which reads `hostPath` files directly: IPC is far slower than the disk. */
 export async function scanApart(
   name: string,
   limits: ProcessLimits,
@@ -152,7 +151,7 @@ function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>): ChunkData {
   return { [Symbol.asyncIterator]: () => ({ next }) }
 }
 
-/** The same assembler, out of the way of its node. */
+/** Wraps an assembler to run in a child process. */
 export function assemblerApart(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
   if (PLAIN.includes(engine.name)) return engine.assemble
   return async (results, out, params, { signal, warn }) => {
@@ -185,7 +184,7 @@ async function start(
     signal.throwIfAborted()
     const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
     const child = startHeldProgram(ENGINE_PROCESS, [`--max-old-space-size=${limits.memoryMiB}`], words, 'advanced')
-    // where a message cannot be sent the process has ended, which says why
+    // a failed send means that the child exited, which the exit handler reports
     const link = new ProcessLink(message => child.connected && child.send(message, () => undefined), methods)
     const ended = new Promise<Error>(resolve => {
       child.on('error', resolve)
@@ -213,7 +212,7 @@ async function start(
 function endOf(name: string, { memoryMiB, silentMs }: ProcessLimits, by: string): NightshiftError {
   const what =
     by === 'SIGALRM'
-      ? `did not get on for ${silentMs / 1000} s`
+      ? `made no progress for ${silentMs / 1000} s`
       : by === 'SIGKILL' || by === 'SIGABRT' || by === 'SIGTRAP'
         ? `needed more than ${memoryMiB} MiB of memory`
         : `ended with ${by}`

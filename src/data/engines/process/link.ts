@@ -1,6 +1,6 @@
 import { type ErrorCode, errorView, NightshiftError } from '../../../model/errors.ts'
 
-/** What the two ends of a link send each other. */
+/** An RPC request or reply. */
 export type LinkMessage =
   | { readonly call: number; readonly method: string; readonly args: readonly unknown[] }
   | { readonly reply: number; readonly value?: unknown; readonly error?: ErrorView }
@@ -11,20 +11,20 @@ interface ErrorView {
   readonly remedy: string
 }
 
-/** What one end does for the other: it answers with a value, or with a stream of them. */
+/** RPC handlers. Each returns a value or a stream. */
 export type Methods = Readonly<Record<string, (...args: never[]) => Promise<unknown> | AsyncIterable<unknown>>>
 
 interface Batch {
   readonly items: readonly unknown[]
-  /** the stream that has more; undefined at its end */
+  /** stream id for the next batch; undefined after the last */
   readonly more?: number
 }
 
-/** A batch ends with the item that brings it to this weight: bytes, or what other items take roughly. */
+/** A batch is sent once it reaches this size. The size of non-binary items is estimated. */
 const BATCH_BYTES = 256 * 1024
 const ITEM_BYTES = 1024
 
-/** One end of a line between two processes. Streams go in batches, and only as fast as they are read. */
+/** One end of an RPC channel between processes. Streams are batched, with backpressure. */
 export class ProcessLink {
   readonly #send: (message: LinkMessage) => void
   readonly #methods: Methods
@@ -48,13 +48,13 @@ export class ProcessLink {
     })
   }
 
-  /** Reads the stream that a method answers with. Pieces of bytes may come joined. */
+  /** Calls a streaming method. Adjacent buffers may be coalesced. */
   async *stream<T>(method: string, ...args: readonly unknown[]): AsyncGenerator<T> {
     let batch = (await this.call(method, ...args)) as Batch
     try {
       while (batch.more !== undefined) {
         const next = this.call('#more', batch.more)
-        // it is waited for only if this batch is read to its end
+        // the prefetch is not awaited if the reader stops early
         next.catch(() => undefined)
         yield* batch.items as T[]
         batch = (await next) as Batch
@@ -79,7 +79,7 @@ export class ProcessLink {
     else waiting?.reject(new NightshiftError(error.code, error.message, { remedy: error.remedy }))
   }
 
-  /** Fails all calls with this error. Resolves when nothing is done for the other end any more. */
+  /** Rejects pending calls, then waits for running handlers and closes open streams. */
   async close(error: Error): Promise<void> {
     this.#closedBy ??= error
     for (const { reject } of this.#waiting.values()) reject(this.#closedBy)
@@ -118,7 +118,7 @@ export class ProcessLink {
       if (next === undefined || next.done === true) this.#streams.delete(id)
       else if (next.value instanceof Uint8Array) {
         run.push(next.value)
-        // each piece takes memory too
+        // per-buffer overhead
         bytes += next.value.length + 16
       } else {
         endRun()

@@ -17,14 +17,13 @@ import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
 import { ProcessLink, type LinkMessage } from './link.ts'
 import { scanChunks } from './scan.ts'
 
-// The program of engine-process.ts. It runs one engine, and asks its node for all that the engine reads and writes,
-// except for the files of a scan.
+// Child side of engine-process.ts. Runs one engine and does its I/O through the node, except for scanned files.
 
 type Params = Readonly<Record<string, unknown>>
 
-/** The node ends this process instead. */
+/** Never aborted: the node kills this process instead. */
 const { signal } = new AbortController()
-/** What the engine writes, until the node asks for it. */
+/** Output streams that the node has yet to pull. */
 const outputs = new Map<number, AsyncIterable<Uint8Array>>()
 let written = 0
 
@@ -110,8 +109,8 @@ async function assemble(name: string, chunkCount: number, params: Params): Promi
 }
 
 /**
- * Ends this process when it takes too much memory, hangs, or has lost its node. It is a thread, as the engine may be
- * caught in one pattern for years. The node tells the reasons apart by the signal.
+ * Watchdog: kills this process if it exceeds its memory limit, hangs or is orphaned. Runs in a thread, since the
+ * engine may be stuck in a regex. The signal tells the node the cause.
  */
 const WATCH = `
 const { node, mostBytes, mostMs, beats } = require('node:worker_threads').workerData
@@ -129,5 +128,5 @@ setInterval(() => Atomics.store(beats, 0, 1), 100)
 
 process.on('message', message => link.receive(message as LinkMessage))
 process.on('disconnect', () => process.exit())
-// a service manager says so to all processes of a node: its job would fail, and not go on after the restart
+// Service managers signal all of a node's processes. Exiting would fail a job that should resume after the restart.
 process.on('SIGTERM', () => undefined)

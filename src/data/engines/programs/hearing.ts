@@ -1,23 +1,23 @@
 import { readFile } from 'node:fs/promises'
 
-// Hears which language is spoken, with OpenAI's Whisper. The part "languages" brings the model and its runtime.
+// Spoken language detection with OpenAI's Whisper. The part "languages" provides the model and runtime.
 
-/** Samples a second that the model hears. */
+/** The model's sample rate in Hz. */
 export const RATE = 16_000
-/** Longest sound that the model hears at once, seconds. */
+/** The model's input length in seconds. */
 export const HEARD_S = 30
 
-// how the model was trained to see sound: the strength of each tone, a hundred times a second
+// spectrogram parameters that the model was trained with: 100 frames per second
 const WINDOW = 400
 const STEP = 160
 const FRAMES = (HEARD_S * RATE) / STEP
 const TONES = WINDOW / 2 + 1
 const BANDS = 80
 
-/** The token that every answer of the model begins after. */
+/** The start-of-transcript token. */
 const START = 50_258n
 
-/** What of the runtime is used here. It is no package of the build, as few people need it. */
+/** The subset of ONNX Runtime used here. Declared locally because it is an optional dependency. */
 interface Runtime {
   readonly env: { readonly wasm: { numThreads: number; wasmBinary: Uint8Array } }
   readonly InferenceSession: { readonly create: (model: Uint8Array) => Promise<Session> }
@@ -51,7 +51,7 @@ export class Listener {
     this.#languages = Object.entries(languages)
   }
 
-  /** @param part folder of the installed part */
+  /** @param part directory of the installed part */
   static async open(part: URL): Promise<Listener> {
     const [binary, encoder, decoder, settings] = await Promise.all(
       [
@@ -75,7 +75,7 @@ export class Listener {
     )
   }
 
-  /** Which language is spoken in up to 30 s of sound. */
+  /** Detects the language of up to 30 s of audio. */
   async hear(samples: Float32Array): Promise<Heard> {
     const { Tensor } = this.#runtime
     const sound = new Tensor('float32', spectrum(samples), [1, BANDS, FRAMES])
@@ -85,7 +85,7 @@ export class Listener {
       encoder_hidden_states: heard as Tensor,
       use_cache_branch: new Tensor('bool', [false], [1])
     }
-    // what it said before: nothing
+    // empty key-value cache
     for (const name of this.#decoder.inputNames)
       inputs[name] ??= new Tensor('float32', new Float32Array(0), [1, 6, 0, 64])
     const { data } = (await this.#decoder.run(inputs))['logits'] as Tensor
@@ -96,7 +96,7 @@ export class Listener {
   }
 }
 
-/** The strength of 80 bands of tones over time, as logarithms. */
+/** Computes the 80-band log-mel spectrogram. */
 function spectrum(samples: Float32Array): Float32Array {
   const bands = new Float32Array(BANDS * FRAMES)
   const strengths = new Float32Array(TONES)
@@ -128,7 +128,7 @@ function spectrum(samples: Float32Array): Float32Array {
   return bands.map(value => (Math.max(value, top - 8) + 4) / 4)
 }
 
-/** One wave of each tone, which fades in and out. */
+/** DFT basis with a Hann window. */
 function waves(shape: (angle: number) => number): Float32Array {
   return Float32Array.from({ length: TONES * WINDOW }, (_, at) => {
     const [tone, i] = [Math.floor(at / WINDOW), at % WINDOW]
@@ -138,7 +138,7 @@ function waves(shape: (angle: number) => number): Float32Array {
 const COSINES = waves(Math.cos)
 const SINES = waves(Math.sin)
 
-/** Bands as wide as ears tell them apart: linear up to 1000 Hz, then logarithmic. */
+/** Mel filter bank: linear up to 1000 Hz, then logarithmic. */
 const FILTERS = ((): readonly Float32Array[] => {
   const growth = Math.log(6.4) / 27
   const highest = 15 + Math.log(RATE / 2 / 1000) / growth

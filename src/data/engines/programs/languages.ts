@@ -10,7 +10,7 @@ import { cutSources, paramsOf, type ProgramFile, engineMain } from './program.ts
 
 // Cuts recordings where another language begins.
 
-/** A language that is less likely is that of the piece before: music and noise have none. */
+/** Below this a segment inherits the previous language, since music and noise have none. */
 const CERTAIN = 0.5
 const UNKNOWN = 'und'
 
@@ -46,7 +46,7 @@ async function audioLanguage(): Promise<void> {
   })
 }
 
-/** "eng" and "en" are one language; what is no language is unknown. */
+/** Canonicalizes a language tag ("eng" to "en"). Invalid tags are unknown. */
 function shortName(tag = UNKNOWN): string {
   try {
     return /^[a-z]{2,3}$/i.test(tag) ? (Intl.getCanonicalLocales(tag)[0] ?? UNKNOWN) : UNKNOWN
@@ -71,7 +71,7 @@ async function spoken(file: ProgramFile, track: number, every: number, listener:
     )
     const last = parts.at(-1)
     const name = certainty < CERTAIN ? (last?.language ?? UNKNOWN) : shortName(language)
-    // what was not understood at the beginning belongs to the first language
+    // an undetected opening takes the first detected language
     if (last?.language === UNKNOWN) parts[0] = { start: 0, language: name }
     else if (last?.language !== name) parts.push({ start, language: name })
   }

@@ -4,7 +4,7 @@ import { joinMosaic } from './pictures/mosaic.ts'
 import { cutTiles } from './pictures/tiles.ts'
 import { cutSources, engineMain } from './program.ts'
 
-// Cuts pictures into tiles and joins tiles, with libvips.
+// Image tiling and stitching with libvips.
 
 sharp.cache(false)
 sharp.concurrency(1)

@@ -6,15 +6,15 @@ import { NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
 import { WARNING_MARK, Warnings } from '../warnings.ts'
 
-// What the programs of engines have in common. They run in a sandbox, with the environment of every engine.
+// Shared helpers for sandboxed engine programs, which get the standard engine environment.
 
-/** How a program tells the coordinator why it failed: a line of stderr that begins with this, then JSON. */
+/** Prefix of the stderr line that reports a failure to the coordinator as JSON. */
 export const FAILURE_MARK = 'nightshift-failure '
 
 /** Reports a loss or a guess to the owner of the job. */
 export const { warn } = new Warnings(text => process.stderr.write(`${WARNING_MARK}${text}\n`))
 
-/** Something that people can put right: it ends the program, and the job's owner reads it. */
+/** A fatal error that the user can fix. It is shown to the job's owner. */
 export class ReportedFailure extends Error {
   readonly remedy: string
 
@@ -24,7 +24,7 @@ export class ReportedFailure extends Error {
   }
 }
 
-/** A file as a person named it, and where it lies. */
+/** A file's display name and its path on disk. */
 export interface ProgramFile {
   readonly name: string
   readonly path: string
@@ -55,7 +55,7 @@ export async function engineMain(engines: Readonly<Record<string, () => Promise<
   }
 }
 
-/** All files below a folder, in order of their paths. */
+/** Lists files recursively, sorted by path. */
 export function filesBelow(dir: string): readonly ProgramFile[] {
   return readdirSync(dir, { recursive: true, withFileTypes: true })
     .filter(entry => entry.isFile())
@@ -79,7 +79,7 @@ export class Chunks {
     return join(this.#dir, `data_${String(this.#count++).padStart(9, '0')}.bin`)
   }
 
-  /** A folder for pieces on the way: from there they can be renamed to chunks, which is quicker than a copy. */
+  /** A staging path beside the chunks, so that files can be renamed instead of copied. */
   work(name: string): string {
     return join(this.#dir, name)
   }
@@ -91,15 +91,15 @@ export class Chunks {
 
 type Notes = Readonly<Record<string, unknown>>
 
-/** What the partitioner tells the assembler of one input file. */
+/** Per-file metadata passed from the partitioner to the assembler. */
 export interface CutFile extends Notes {
   readonly name: string
   readonly chunks: number
 }
 
 /**
- * Cuts each input file.
- * @param cut writes its chunks, and returns what the assembler must know of them
+ * Partitions each input file.
+ * @param cut writes the chunks and returns metadata for the assembler
  */
 export async function cutSources(cut: (file: ProgramFile, chunks: Chunks) => Promise<Notes>): Promise<void> {
   const chunks = new Chunks()
@@ -112,7 +112,7 @@ export async function cutSources(cut: (file: ProgramFile, chunks: Chunks) => Pro
   writeFileSync(chunks.work('cuts.json'), JSON.stringify(files))
 }
 
-/** The notes of the job's partitioner; undefined when it made none. */
+/** The partitioner's metadata, if any. */
 export function cuts(): readonly CutFile[] | undefined {
   const path = process.env['CUTS']
   return path === undefined ? undefined : (JSON.parse(readFileSync(path, 'utf8')) as CutFile[])
@@ -150,8 +150,8 @@ export function listedResults(params: Readonly<Record<string, unknown>>, kind: R
 }
 
 /**
- * Where an output goes. Its folder is made.
- * @throws NS_E_PATH_UNSAFE as the name may be from a stranger's template, and not every machine has a sandbox
+ * Resolves an output path and creates its directory.
+ * @throws NS_E_PATH_UNSAFE since the name may come from an untrusted template, and not every machine has a sandbox
  */
 export function outputPath(name: string): string {
   const path = join(variable('OUTPUT_DIR'), checkRelativePath(name))
@@ -170,9 +170,9 @@ export function selection(params: Readonly<Record<string, unknown>>): (name: str
 const LAST_LINES = 20
 
 /**
- * Runs a program of the machine to its end.
- * @param onLine told every line of stderr
- * @returns what it wrote to stdout
+ * Runs an external program to completion.
+ * @param onLine receives each line of stderr
+ * @returns its stdout
  */
 export async function call(name: string, args: readonly string[], onLine?: (line: string) => void): Promise<string> {
   const child = spawn(name, args, { stdio: ['ignore', 'pipe', 'pipe'] })
@@ -193,7 +193,7 @@ export async function call(name: string, args: readonly string[], onLine?: (line
   return Buffer.concat(output).toString('utf8')
 }
 
-/** A program of the machine ended with an error. */
+/** An external program failed. */
 export class CallFailure extends Error {
   readonly lines: readonly string[]
 

@@ -12,7 +12,7 @@ import type { TableOptions } from '../input/table-options.ts'
 import { compactJson, jsonEntries } from '../values/json.ts'
 import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure, engineMain, warn } from './program.ts'
 
-// Checks every record of the results against a JSON Schema, in the sandbox: schemas may hold slow patterns.
+// Validates result records against a JSON Schema. Sandboxed, because patterns can cause ReDoS.
 
 interface Place {
   readonly file: ProgramFile
@@ -74,14 +74,14 @@ async function schema(): Promise<void> {
 }
 
 function compile(schema: object, isTable: boolean): ValidateFunction {
-  // what a CSV holds is text: "5" is a number if the schema asks for one
+  // CSV values are strings, so coerce them to the schema's types
   const ajv = new Ajv({ strict: false, allErrors: false, coerceTypes: isTable })
   addFormats.default(ajv)
   try {
     return ajv.compile(schema)
   } catch (error) {
     throw new ReportedFailure(
-      `"schema" is no JSON Schema: ${(error as Error).message}`,
+      `"schema" is not a valid JSON Schema: ${(error as Error).message}`,
       'correct it; https://json-schema.org has examples'
     )
   }

@@ -34,7 +34,7 @@ export interface Stream {
   readonly tags?: { readonly language?: string }
 }
 
-/** A path that cannot be taken for an option, an address or a pattern. */
+/** Keeps ffmpeg from parsing a path as an option, URL or pattern. */
 export const local = (path: string): string => `file:${path}`
 
 export const isCover = (stream: Stream): boolean => stream.disposition?.attached_pic === 1
@@ -82,20 +82,20 @@ export async function probe(file: ProgramFile): Promise<Media> {
       video: streams.find(stream => stream.codec_type === 'video' && !isCover(stream))
     }
   } catch (error) {
-    throw explained(error, `${file.name} cannot be read as sound or video`)
+    throw explained(error, `${file.name} cannot be read as audio or video`)
   }
 }
 
 export async function probeAudio(file: ProgramFile): Promise<Media & { readonly track: Stream }> {
   const media = await probe(file)
   const [track] = media.audio
-  if (track === undefined) throw new ReportedFailure(`${file.name} has no sound`, 'leave it out of the input')
+  if (track === undefined) throw new ReportedFailure(`${file.name} has no audio`, 'leave it out of the input')
   return { ...media, track }
 }
 
 export async function probeVideo(file: ProgramFile): Promise<Media & { readonly video: Stream }> {
   const media = await probe(file)
-  if (media.video === undefined) throw new ReportedFailure(`${file.name} has no pictures`, 'leave it out of the input')
+  if (media.video === undefined) throw new ReportedFailure(`${file.name} has no video`, 'leave it out of the input')
   return { ...media, video: media.video }
 }
 

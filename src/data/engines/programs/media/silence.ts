@@ -7,9 +7,9 @@ interface Silence {
 }
 
 /**
- * @param noise what is quieter is silence, decibels
- * @param shortest seconds
- * @param track which sound of the file, from 0
+ * @param noise silence threshold in dB
+ * @param shortest minimum duration in seconds
+ * @param track zero-based audio track index
  */
 export async function silences(
   file: ProgramFile,

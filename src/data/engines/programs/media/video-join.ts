@@ -8,7 +8,7 @@ import { differing, type Scan, scan } from './packets.ts'
 import { place } from './timeline.ts'
 import type { VideoNotes } from './video-cut.ts'
 
-/** Viewers notice when sound and pictures are further apart. */
+/** Threshold of noticeable audio/video desync. */
 const MAX_DRIFT_SECONDS = 0.1
 /** Encoders start their audio about this much early. */
 const MAX_PRIMING_SECONDS = 0.07

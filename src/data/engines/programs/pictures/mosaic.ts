@@ -26,7 +26,7 @@ const KEEP_TILES = 'keep the tiles with the assembler "images"'
 export async function joinMosaic(group: Group): Promise<void> {
   const { cut, source, pieces, scratch } = group
   if (cut === undefined || source === undefined || !('size' in cut))
-    throw new ReportedFailure('the chunks of this job are no tiles', 'cut the pictures with the partitioner "tiles"')
+    throw new ReportedFailure('the chunks of this job are not tiles', 'cut the images with the partitioner "tiles"')
   const grid = cut as typeof cut & Grid & Size
   const sizes = grid.pages ?? [grid]
   const first = await Page.open(source)

@@ -42,7 +42,7 @@ const ENCODERS: Readonly<Record<string, Encoder>> = {
 const AS_TIFF = 'an "output" that ends in .tif keeps everything'
 const encoderOf = (path: string): Encoder | undefined => ENCODERS[extname(path).toLowerCase()]
 
-/** Writes in the format of the tiles if that holds the picture, else as an animation or a TIFF. */
+/** Writes in the tiles' format if it can represent the image, else as an animation or a TIFF. */
 export async function writePicture(group: Group, pages: readonly TiffPage[], source: Page): Promise<void> {
   const { metadata } = source
   const isAnimation = pages.length > 1 && metadata.delay !== undefined
@@ -64,7 +64,7 @@ export async function writePicture(group: Group, pages: readonly TiffPage[], sou
   const encoder = encoderOf(name)
   if (encoder === undefined)
     throw new ReportedFailure(
-      `${name} is no known format`,
+      `${name} has an unknown format`,
       `name an "output" that ends in ${Object.keys(ENCODERS).join(', ')} or .tif`
     )
   if (pages.length > 1 && encoder.isAnimated !== true)
@@ -79,7 +79,7 @@ export async function writePicture(group: Group, pages: readonly TiffPage[], sou
   const lost = pages.flatMap(({ tags }) => [...(tags?.keys() ?? [])].filter(isDescriptive))
   if (lost.length > 0) warn(`${name} cannot hold the TIFF tags ${tagList(lost)}; ${AS_TIFF}`)
 
-  // libvips streams from a file, so the picture may be larger than memory
+  // libvips streams from a file, so the image may be larger than memory
   const whole = join(group.scratch, 'whole.tif')
   await writeTiff(
     whole,

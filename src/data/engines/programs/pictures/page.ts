@@ -4,7 +4,7 @@ import sharp, { type Metadata, type Sharp } from 'sharp'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { type Area, convert, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pixels.ts'
 
-/** Pictures are read in strips, so this bounds time, not memory. */
+/** Images are read in strips, so this bounds time, not memory. */
 const MAX_PIXELS = 10_000_000_000
 /** A file in libvips' own format is this header, then the pixels as they lie in memory. */
 const VIPS_HEADER = { bytes: 64, xres: 32, yres: 36 } as const
@@ -17,7 +17,7 @@ const MODELS: Readonly<Record<string, PixelFormat['model']>> = {
 /** Pixels per millimetre. */
 export type Resolution = readonly [x: number, y: number]
 
-/** One page of a picture, upright, with its samples unchanged. */
+/** One page of an image, auto-oriented, with its samples unchanged. */
 export class Page {
   readonly file: ProgramFile
   readonly metadata: Metadata
@@ -107,7 +107,7 @@ export async function reading<T>({ name }: ProgramFile, work: () => Promise<T>):
     return await work()
   } catch (error) {
     throw new ReportedFailure(
-      `${name} cannot be read as a picture: ${(error as Error).message}`,
+      `${name} cannot be read as an image: ${(error as Error).message}`,
       /\.hei[cf]$/i.test(name)
         ? 'HEIC needs a decoder that sharp lacks: convert it first, such as with "heif-convert FILE FILE.png"'
         : 'open it in a viewer; leave it out of the input, or convert it to PNG, or to TIFF of up to 32 bits'
