@@ -27,7 +27,7 @@ interface SourceOptions {
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'it does not exist',
   EACCES: 'permission denied',
-  ELOOP: 'too many levels of symbolic links',
+  ELOOP: 'a symlink points back to itself',
   ENOSPC: 'no space is left to spool it'
 }
 
