@@ -1,4 +1,9 @@
-import { existsSync } from 'node:fs'
+import { execFile } from 'node:child_process'
+import { existsSync, rmSync } from 'node:fs'
+import { mkdtemp } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { AxeBuilder } from '@axe-core/playwright'
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
@@ -10,26 +15,26 @@ const PROGRAM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/goo
 export const hasBrowser = PROGRAM !== undefined
 
 export async function openBrowser(): Promise<Browser> {
-  // its own sandbox does not work for root
-  return await chromium.launch({ executablePath: PROGRAM ?? '', args: ['--no-sandbox'] })
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-browser-'))
+  const preload = join(dir, 'no-netlink.so')
+  await promisify(execFile)('gcc', ['-shared', '-fPIC', '-o', preload, join(import.meta.dirname, 'no-netlink.c')])
+  const browser = await chromium.launch({ executablePath: PROGRAM ?? '', env: { ...process.env, LD_PRELOAD: preload } })
+  return browser.on('disconnected', () => rmSync(dir, { recursive: true, force: true }))
 }
-
-/** What a browser says when a container starts or ends, as other tests have them do: then it loads nothing. */
-const NETWORK_CHANGED = 'ERR_NETWORK_CHANGED'
 
 /** A page, and everything that went wrong in it. */
 export async function openPage(
   browser: Browser,
   options: BrowserContextOptions = {}
 ): Promise<{ readonly page: Page; readonly troubles: readonly string[] }> {
-  // movement costs a busy machine most of its time
+  // animations are expensive without a GPU
   const page = await (await browser.newContext({ reducedMotion: 'reduce', ...options })).newPage()
   // the machine may be busy with other tests
-  page.setDefaultTimeout(60_000)
+  page.setDefaultTimeout(120_000)
   const troubles: string[] = []
   page.on('pageerror', ({ message }) => troubles.push(message))
   page.on('console', message => {
-    if (message.type() === 'error' && !message.text().includes(NETWORK_CHANGED)) troubles.push(message.text())
+    if (message.type() === 'error') troubles.push(message.text())
   })
   page.on('request', request => {
     const { protocol, hostname } = new URL(request.url())
@@ -38,7 +43,7 @@ export async function openPage(
   return { page, troubles }
 }
 
-/** Asks the node with this data folder, as its owner. */
+/** Calls the API of the node with this data directory, as its owner. */
 export async function askNode<T>(dataDir: string, method: string, path: string, body?: object): Promise<T> {
   const { url = '', token = '' } = (await readEndpoint(dataDir)) ?? {}
   const headers = new Headers({ authorization: token })
@@ -51,23 +56,13 @@ export async function askNode<T>(dataDir: string, method: string, path: string, 
 export const pageLink = async (dataDir: string): Promise<string> =>
   (await askNode<{ url: string }>(dataDir, 'POST', '/v1/auth/page_link')).url
 
-/** Opens the page of the node with this data folder, as its owner. */
-export async function signIn(page: Page, dataDir: string, triesLeft = 3): Promise<void> {
-  try {
-    await page.goto(await pageLink(dataDir))
-    await page.getByRole('button', { name: 'Sign out' }).waitFor({ timeout: 30_000 })
-  } catch (error) {
-    if (triesLeft === 1) throw error
-    // see `NETWORK_CHANGED`; a new link alone loads nothing again, as it differs only behind its "#"
-    await page.goto('about:blank')
-    await signIn(page, dataDir, triesLeft - 1)
-  }
+/** Opens the dashboard of the node with this data directory, as its owner. */
+export async function signIn(page: Page, dataDir: string): Promise<void> {
+  await page.goto(await pageLink(dataDir))
+  await page.getByRole('button', { name: 'Sign out' }).waitFor()
 }
 
-/**
- * What keeps people with a screen reader, a keyboard or weak eyes from using what is shown; in the long tests also
- * in the dark.
- */
+/** Accessibility violations on the page; in the full tier also in dark mode. */
 export async function barriers(page: Page): Promise<readonly string[]> {
   const found: string[] = []
   for (const colorScheme of FULL ? (['light', 'dark'] as const) : (['light'] as const)) {
@@ -82,7 +77,7 @@ export async function barriers(page: Page): Promise<readonly string[]> {
   return found
 }
 
-/** Moves on with the tab key, or another, until what has this name is focused, as somebody without a mouse does. */
+/** Presses a key until the element with this name has the focus. */
 export async function tabTo(page: Page, name: string | RegExp, key = 'Tab'): Promise<void> {
   const passed: string[] = []
   for (let i = 0; i < 80; i++) {
