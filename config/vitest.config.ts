@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
+import { failureReporter } from '../test/support/failure-reporter.ts'
 
 const full = process.env.NIGHTSHIFT_TEST_FULL === '1'
 const slow = full || process.env.NIGHTSHIFT_TEST_SLOW === '1'
@@ -40,6 +41,7 @@ function project(
 export default defineConfig({
   test: {
     globalSetup: 'test/support/build.ts',
+    reporters: slow ? ['default', failureReporter] : ['default'],
     // many tests wait for processes and timers, so two cores need more than two workers
     maxWorkers: Math.max(4, availableParallelism()),
     projects: [

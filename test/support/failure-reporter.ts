@@ -1,0 +1,15 @@
+import type { Reporter, TestModule } from 'vitest/node'
+
+/** Prints a file's failures as soon as it ends. The default reporter holds them back until the whole run is over. */
+export const failureReporter: Reporter = {
+  onTestModuleEnd(file: TestModule): void {
+    const errors = [
+      ...[file, ...file.children.allSuites()].flatMap(suite => suite.errors()),
+      ...[...file.children.allTests('failed')].flatMap(test => test.result().errors ?? [])
+    ]
+    for (const { stack, message, diff } of errors) {
+      const frames = (stack ?? message).split('\n').filter(line => !line.includes('node_modules'))
+      console.error([`ERROR in ${file.relativeModuleId}`, ...frames, diff ?? ''].join('\n'))
+    }
+  }
+}
