@@ -5,7 +5,7 @@ import { blockArchive } from '../../src/data/blocks/block-archive.ts'
 import type { Block } from '../../src/model/block.ts'
 import { streamOf } from '../support/bytes.ts'
 
-it('the archive of a block opens no file until it is read, so that its reader gets every error', async () => {
+it('a block archive opens files lazily, so its reader receives every error', async () => {
   const block = { manifest: {}, files: [{ path: 'main.py', size: 5, sha256: '' }] } as unknown as Block
   const open = vi.fn(() => streamOf(Buffer.from('pass')))
   const archive = blockArchive(block, open)

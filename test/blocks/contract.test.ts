@@ -14,8 +14,8 @@ import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { collect, textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
 
-describe('contractEnv', () => {
-  it('has what an app sees', () => {
+describe('blockEnvironment', () => {
+  it('sets the variables for an app', () => {
     expect(
       blockEnvironment({
         kind: 'app',
@@ -36,7 +36,7 @@ describe('contractEnv', () => {
     })
   })
 
-  it('has what engines see, and {} without parameters', () => {
+  it('sets the variables for engines, with {} as default parameters', () => {
     expect(blockEnvironment({ kind: 'partitioner', jobId: 'j', taskId: 't' })).toEqual({
       PARTITIONER_PARAMS: '{}',
       JOB_ID: 'j',
@@ -120,7 +120,7 @@ describe('layoutResults', () => {
     expect(await placedPaths(['x'], ['x/y'])).toEqual(['x_0', 'x/y'])
   })
 
-  it('places every file of every job at a path of its own that no other needs as a folder', async () => {
+  it('gives every file a unique path that collides with no directory', async () => {
     const name = fc.constantFrom(
       'a',
       'a.t',
@@ -140,7 +140,7 @@ describe('layoutResults', () => {
       fc.asyncProperty(
         fc.array(fc.uniqueArray(name, { maxLength: 8 }), { minLength: 1, maxLength: 12 }),
         async chunks => {
-          // one task cannot write a file and a folder of one name
+          // One task cannot write a file and a directory with the same name.
           const possible = chunks.map(paths => paths.filter(path => !paths.some(other => other.startsWith(path + '/'))))
           const placed = await placedPaths(...possible)
           expect(new Set(placed).size).toBe(placed.length)
@@ -151,13 +151,13 @@ describe('layoutResults', () => {
     )
   })
 
-  it('takes no more names than fit into memory', async () => {
-    // tasks write a hundred thousand files each
+  it('limits the total size of file names', async () => {
+    // A task may write 100,000 files.
     const paths = new Array<string>(70_000).fill('x'.repeat(1000))
     await expect(collect(layoutResults(resultsOf(paths, paths), 2))).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
   })
 
-  it('takes no more folders than fit into memory: one name can have hundreds', async () => {
+  it('limits the directory count, as one path can imply hundreds', async () => {
     const paths = Array.from({ length: 600 }, (_, i) => `${i}/${'a/'.repeat(500)}x`)
     await expect(placedPaths(paths).then(({ length }) => length)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
     expect(await placedPaths(paths.map((_, i) => `${'a/'.repeat(500)}${i}`))).toHaveLength(600)
@@ -181,7 +181,7 @@ describe('layoutResults', () => {
 })
 
 describe('blobInputs', () => {
-  it('holds few small files in memory, and very many as what reads them', async () => {
+  it('buffers a few small files, but loads many lazily', async () => {
     const blobs = await openBlobStore(await folder())
     try {
       const ref = await blobs.put(Buffer.alloc(16_000, 'x'))
@@ -232,7 +232,7 @@ describe('checkRelativePath', () => {
     expect(checkRelativePath(path)).toBe(path)
   })
 
-  it('composes Unicode, but for names that would take minutes', () => {
+  it('normalizes to NFC, but rejects oversized names first', () => {
     expect(checkRelativePath('e\u0301')).toBe('\u00e9')
     expect(() => checkRelativePath('\u0301\u0316'.repeat(300_000))).toThrow('600000 characters')
   })

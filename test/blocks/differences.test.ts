@@ -25,7 +25,7 @@ describe('the likely cause of a difference', () => {
     expect(cause('1 '.repeat(8000), '2 '.repeat(8000))).toContain('by chance')
   })
 
-  it('sees archives and does not read what is no text', () => {
+  it('recognizes archives and does not analyze binary data', () => {
     const other = Buffer.from(gzipSync('a'))
     other[4] = 7
     expect(likelyCause(gzipSync('a'), other, NOW)).toContain('archive')

@@ -8,9 +8,9 @@ import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 
 const MIB = 1024 * 1024
 
-it('a small archive of a block does not unpack to gigabytes, also where they would be left out', async () => {
+it('rejects a decompression bomb, even in an ignored file', async () => {
   const tar = pack()
-  // tools of some systems add such files, and they are no part of a block
+  // AppleDouble files are excluded from blocks.
   tar.entry({ name: '._x', size: 4096 * MIB })
   const [header] = (await once(tar, 'data')) as [Buffer]
   const zeros = gzipSync(Buffer.alloc(64 * MIB))
@@ -19,7 +19,7 @@ it('a small archive of a block does not unpack to gigabytes, also where they wou
   expect(archive.length).toBeLessThan(4 * MIB)
 })
 
-it('a small archive of a block has no millions of folders, and does not take the last of the disk', async () => {
+it('limits directory depth and respects the disk reserve', async () => {
   const archiveOf = async (name: string): Promise<Uint8Array> => {
     const tar = pack()
     tar.entry({ name }, 'x')
@@ -35,7 +35,7 @@ it('a small archive of a block has no millions of folders, and does not take the
   full.mockRestore()
 })
 
-it('nor more folders in all than a worker would take', async () => {
+it('rejects more directories than a worker would accept', async () => {
   const tar = pack()
   for (let i = 0; i < 170; i++) tar.entry({ name: `${i}/${'a/'.repeat(60)}x` }, '')
   tar.finalize()

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { normaliseManifest } from '../../src/data/blocks/manifest.ts'
 import { TaskSpecSchema } from '../../src/model/task.ts'
 
-it('takes no entrypoint that workers would find too long, as its job would be leased again and again', () => {
+it('rejects an entrypoint too long for workers, which would cause endless re-leasing', () => {
   const read = (entrypoint: string) => () =>
     normaliseManifest({ name: 'a', version: '1.0', platform: 'wasm', entrypoint }, '', { files: [entrypoint] }, 'it')
   const path = (parts: number): string => `${'🙂'.repeat(60)}/`.repeat(parts) + 'a.wasm'

@@ -38,7 +38,7 @@ import { copyResult, saveBelow } from '../../src/sdk/results/result-folder.ts'
 
 const OF_THEM = /another user/
 
-describe.runIf(process.getuid?.() === 0)('the folder of another user of the machine', () => {
+describe.runIf(process.getuid?.() === 0)('a directory owned by another local user', () => {
   async function folders(): Promise<{ readonly home: string; readonly theirs: string }> {
     const manifest = { name: 'spy', version: '1.0', type: 'app', platform: 'python-wasm' }
     const theirs = await folder({ 'manifest.json': manifest, 'app/main.py': 'pass' })
@@ -46,7 +46,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     return { home: await folder({ key: '1234', 'api.json': { token: 'secret' } }), theirs }
   }
 
-  it('keeps no command waiting by a pipe in the place of a file, while pipes of this user are read', async () => {
+  it('rejects their FIFO as input, but reads one owned by this user', async () => {
     const { home, theirs } = await folders()
     spawnSync('mkfifo', [join(theirs, 'input'), join(home, 'input')])
     await chown(join(theirs, 'input'), 65534, 65534)
@@ -55,7 +55,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(read).toBe('mine')
   })
 
-  it('nor by one in the place of a result', async () => {
+  it('rejects their FIFO as a result destination', async () => {
     const pipe = join((await folders()).theirs, 'log')
     spawnSync('mkfifo', [pipe])
     await chown(pipe, 65534, 65534)
@@ -63,7 +63,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(result.save(pipe)).rejects.toThrow(OF_THEM)
   })
 
-  it('gives an app and a job no file of this user by a link that comes after its check', async () => {
+  it('rejects a symlink swapped in after the check (TOCTOU)', async () => {
     const { home, theirs } = await folders()
     const { block, open } = await readBlock(theirs)
     const [input] = (await openSource(join(theirs, 'app'))).files
@@ -74,17 +74,20 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(textOf(input!.open())).rejects.toThrow(OF_THEM)
   })
 
-  it.runIf(process.platform === 'linux')('nor one without a name that a program of this user has open', async () => {
-    const { home, theirs } = await folders()
-    const file = await openFile(join(home, 'key'))
-    onTestFinished(async () => await file.close())
-    await rm(join(home, 'key'))
-    await symlink(`/proc/${process.pid}/fd/${file.fd}`, join(theirs, 'data'))
-    await expect(textOf(fileBytes(join(theirs, 'data')))).rejects.toThrow('key (deleted)')
-    expect(await textOf(fileBytes(`/dev/fd/${file.fd}`))).toBe('1234')
-  })
+  it.runIf(process.platform === 'linux')(
+    'rejects a /proc symlink to a deleted file that this user has open',
+    async () => {
+      const { home, theirs } = await folders()
+      const file = await openFile(join(home, 'key'))
+      onTestFinished(async () => await file.close())
+      await rm(join(home, 'key'))
+      await symlink(`/proc/${process.pid}/fd/${file.fd}`, join(theirs, 'data'))
+      await expect(textOf(fileBytes(join(theirs, 'data')))).rejects.toThrow('key (deleted)')
+      expect(await textOf(fileBytes(`/dev/fd/${file.fd}`))).toBe('1234')
+    }
+  )
 
-  it('nor a file that the coordinator has already, or would read where it is', async () => {
+  it('rejects a symlink even if the file would be deduplicated or read in place', async () => {
     const { home, theirs } = await folders()
     await writeFile(join(home, 'mail'), Buffer.alloc(16 * 1024 ** 2))
     await mkdir(join(home, 'lent'))
@@ -93,7 +96,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     const client = { hasContent: async () => true } as unknown as ApiClient
     await expect(uploadFile(client, file!, undefined)).rejects.toThrow(OF_THEM)
     expect(await placeFile(home, file!)).toBeUndefined()
-    // a file that is really in their folder needs no copy
+    // A file that really is in their directory is hard-linked.
     await rename(join(home, 'mail'), join(theirs, 'data'))
     await placeFile(home, file!)
     expect((await stat(join(theirs, 'data'))).nlink).toBe(2)
@@ -102,7 +105,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
   it.each([
     { which: 'of theirs', uid: 65534, mode: 0o644 },
     { which: 'that their group may write to', uid: 0, mode: 0o664 }
-  ])('has the coordinator read no file $which in place, as they can change it unseen', async ({ uid, mode }) => {
+  ])('does not read a file $which in place, as they could modify it undetected', async ({ uid, mode }) => {
     const { home, theirs } = await folders()
     const data = join(theirs, 'data')
     await mkdir(join(home, 'lent'))
@@ -114,14 +117,14 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(await readdir(join(home, 'lent'))).toEqual([])
   })
 
-  it('leads to no folder and no parameters of this user', async () => {
+  it('rejects symlinks to directories and parameter files of this user', async () => {
     const { home, theirs } = await folders()
     await symlink(home, join(theirs, 'data'))
     await expect(openSource(join(theirs, 'data'))).rejects.toThrow(OF_THEM)
     await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OF_THEM)
   })
 
-  it('has no files of this user removed by a record of a result that they put into it', async () => {
+  it('deletes no files listed in a planted result record', async () => {
     const shared = await folder({ 'mine/thesis': 'years' })
     const files = [{ path: 'mine/thesis', modifiedMs: (await stat(join(shared, 'mine/thesis'))).mtimeMs }]
     await writeFile(join(shared, '.nightshift-result.json'), JSON.stringify({ files }))
@@ -130,13 +133,13 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(await readdir(join(shared, 'mine'))).toEqual(['thesis'])
   })
 
-  it('tells no command where a coordinator is, where they were first in a shared one', async () => {
+  it('rejects a planted API endpoint file', async () => {
     const { theirs } = await folders()
     await writeFile(join(theirs, 'api.json'), JSON.stringify({ url: 'http://127.0.0.1:1', token: 'a' }))
     await expect(readEndpoint(theirs)).rejects.toThrow(OF_THEM)
   })
 
-  it('tells no node whose it is, and names no program for its prices', async () => {
+  it('rejects planted cluster membership and price script settings', async () => {
     const { theirs } = await folders()
     await writeFile(join(theirs, 'own-cluster.json'), '{}')
     await expect(readOwnCluster(theirs)).rejects.toThrow(OF_THEM)
@@ -149,7 +152,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     await expect(writtenSettings(file)).rejects.toThrow(OF_THEM)
   })
 
-  it('is not used where they were first in a folder that a group shares like /tmp', async () => {
+  it('rejects a directory they pre-created in a sticky, group-writable directory', async () => {
     const shared = await folder({ 'cache/a': '' })
     await chown(shared, 0, 65534)
     await chmod(shared, 0o3770)
@@ -158,12 +161,12 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(() => checkOwner(join(shared, 'cache'))).toThrow(OF_THEM)
   })
 
-  it('leads no name away that is a file of this user again when it is checked', async () => {
+  it('detects a redirected path that was restored before the check', async () => {
     const home = await folder({ key: '1234', data: '' })
     expect(isRedirected(join(home, 'data'), join(home, 'key'))).toBe(true)
   })
 
-  it('has no folder of this user removed that they put in the place of what a tried app leaves', async () => {
+  it('does not delete a directory swapped in for the output of a trial run', async () => {
     const team = await folder({ 'private/notes': 'mine' })
     await chown(team, 0, 65534)
     await chmod(team, 0o2775)
@@ -178,7 +181,7 @@ describe.runIf(process.getuid?.() === 0)('the folder of another user of the mach
     expect(await readFile(join(team, 'result'), 'utf8')).toBe('good')
   })
 
-  it('may lead to files of others, and a link of this user may lead into it', async () => {
+  it('allows symlinks to third-party files, and symlinks of this user into it', async () => {
     const { home, theirs } = await folders()
     await symlink(theirs, join(home, 'spy'))
     await readBlock(join(home, 'spy'))

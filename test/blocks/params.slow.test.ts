@@ -18,12 +18,12 @@ describe('validateParams', () => {
     expect(params).toEqual({ a: 1, deep: {} })
   })
 
-  it('refuses defaults that are deeper than a request may be', async () => {
+  it('rejects defaults that exceed the request depth limit', async () => {
     const deep: unknown = JSON.parse('['.repeat(200) + ']'.repeat(200))
     await expect(validateParams(owner({ properties: { a: { default: deep } } }), {})).rejects.toThrow('levels')
   })
 
-  it('checks at once with a schema that says "$async", and lets it fail no question of another user', async () => {
+  it('validates an "$async" schema synchronously, without affecting other users', async () => {
     const [eve, zoe] = await Promise.allSettled([
       validateParams(owner({ $async: true, required: ['x'] }), {}, 'eve'),
       validateParams(owner({ properties: { n: { default: 2 } } }), {}, 'zoe')
@@ -34,7 +34,7 @@ describe('validateParams', () => {
     await expect(checkSchema(inner, 'paramsSchema')).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
   })
 
-  it('outlives a schema that takes its memory in a few large pieces', async () => {
+  it('survives a schema that exhausts memory with a few large allocations', async () => {
     const items = { properties: { s: { default: 'x'.repeat(200_000) } } }
     const a = { default: [...Array.from({ length: 500 }, () => ({})), { s: '€' }], items, maxItems: 1, const: 1 }
     await expect(checkSchema({ properties: { a: { ...a, minItems: 9999 } } }, 'paramsSchema')).rejects.toThrow(
@@ -84,7 +84,7 @@ describe('validateParams', () => {
     await expect(validateParams(owner(schema), { n: 'x' })).rejects.toThrow('n: expected a number')
   })
 
-  it('knows what only 2020-12 has', async () => {
+  it('supports keywords specific to draft 2020-12', async () => {
     const schema = {
       $schema: 'https://json-schema.org/draft/2020-12/schema',
       properties: { pair: { prefixItems: [{ type: 'string' }] } }
@@ -103,13 +103,13 @@ describe('validateParams', () => {
     )
   })
 
-  it('refuses parameters beyond all measure', async () => {
+  it('rejects oversized parameters', async () => {
     await expect(validateParams({ name: 'demo' }, { a: 'x'.repeat(2_000_000) })).rejects.toThrow(
       expect.objectContaining({ code: 'NS_E_PARAMS_INVALID' })
     )
   })
 
-  it("ends a check that an app's schema makes endless or huge, while everything else goes on", async () => {
+  it('aborts ReDoS and exponential schemas without blocking other work', async () => {
     let beats = 0
     const heart = setInterval(() => beats++, 50)
     const title = { type: 'string', pattern: '^(\\w+\\s?)*$', default: `${'a'.repeat(60)}!` }
@@ -126,7 +126,7 @@ describe('validateParams', () => {
     ]).finally(() => {
       isOver = true
     })
-    // others ask between the questions of one user
+    // Requests of different users are interleaved.
     expect(await validateParams(owner({ properties: { n: { default: 2 } } }), {}, 'zoe')).toEqual({ n: 2 })
     expect(isOver).toBe(false)
     await refused

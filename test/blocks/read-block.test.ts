@@ -25,7 +25,7 @@ async function manifestOf(
   return (await readBlock(await folder({ 'manifest.json': manifest, ...files }))).block.manifest
 }
 
-it('a manifest has not so many keys that their spellings keep a coordinator busy', async () => {
+it('limits manifest keys to bound the cost of normalization', async () => {
   const keys = Object.fromEntries(Array.from({ length: 1001 }, (_, i) => [`key${i}`, 0]))
   await expect(manifestOf({ ...PLAIN, ...keys })).rejects.toThrow('more than 1000 keys')
 })
@@ -123,12 +123,12 @@ describe('spellings of manifest.json', () => {
     else expect((await manifest).version).toBe(version)
   })
 
-  it('takes engines and their own spellings', async () => {
+  it('accepts engine types and their aliases', async () => {
     expect((await manifestOf({ ...PLAIN, type: 'Partitioner' })).type).toBe('partitioner')
     expect((await manifestOf({ ...PLAIN, type: 'assembling_engine' })).type).toBe('assembler')
   })
 
-  it('knows wasm by its entrypoint', async () => {
+  it('infers the wasm platform from the entrypoint', async () => {
     const manifest = await manifestOf({ name: 'demo', version: '1.0' }, { 'app/main.wasm': '' })
     expect(manifest).toMatchObject({ platform: 'wasm', entrypoint: 'main.wasm' })
   })
@@ -148,7 +148,7 @@ describe('spellings of manifest.json', () => {
     expect(await manifestOf({ ...PLAIN, author: 'me' })).toMatchObject({ author: 'me' })
   })
 
-  it('does not let __proto__ reach a prototype', async () => {
+  it('prevents prototype pollution', async () => {
     await manifestOf(
       '{"name": "demo", "version": "1.0", "platform": "python-wasm", "__proto__": ' +
         '{"polluted": true}, "platform_config": {"__proto__": {"polluted": true}}}'
@@ -157,7 +157,7 @@ describe('spellings of manifest.json', () => {
   })
 })
 
-describe('a manifest that is refused', () => {
+describe('invalid manifests', () => {
   it.each<[string, object | string, string[]]>([
     ['no JSON', '{"name": ', ['manifest.json', 'not a JSON object']],
     ['no object', '[1]', ['not an object']],
@@ -192,7 +192,7 @@ describe('a manifest that is refused', () => {
     for (const word of words) expect((error as Error).message).toContain(word)
   })
 
-  it('says when there is none', async () => {
+  it('reports a missing manifest', async () => {
     await expect(readBlock(await folder({ 'app/main.py': '' }))).rejects.toMatchObject({
       code: 'NS_E_MANIFEST_MISSING'
     })
@@ -209,7 +209,7 @@ describe('a manifest that is refused', () => {
 })
 
 describe('the files of a block', () => {
-  it('are hashed, sorted and readable, without what tools leave behind', async () => {
+  it('are hashed, sorted and readable, excluding tool artifacts', async () => {
     const dir = await folder({
       'manifest.json': PLAIN,
       'app/main.py': 'print(1)',
@@ -232,7 +232,7 @@ describe('the files of a block', () => {
     }
   })
 
-  it('decide the hash, as do manifest and schema, but not the spelling', async () => {
+  it('determine the hash with manifest and schema, regardless of key spelling', async () => {
     const hash = async (files: Record<string, string | object>): Promise<string> =>
       (await readBlock(await folder({ 'manifest.json': PLAIN, 'app/main.py': 'print(1)', ...files }))).block.hash
     const base = await hash({})
@@ -257,7 +257,7 @@ describe('the files of a block', () => {
     expect(new Set([base, ...others]).size).toBe(5)
   })
 
-  it('may be links inside the folder, but not out of it', async () => {
+  it('may be symlinks only within the directory', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x', secret: 's' })
     await symlink('main.py', join(dir, 'app/copy.py'))
     expect((await readBlock(dir)).block.files.map(({ path }) => path)).toEqual(['copy.py', 'main.py'])
@@ -268,19 +268,19 @@ describe('the files of a block', () => {
     })
   })
 
-  it.each(['template.json', 'requirements.txt', 'image.json'])('are not read with a %s from elsewhere', async name => {
+  it.each(['template.json', 'requirements.txt', 'image.json'])('reject a %s symlinked from outside', async name => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     await symlink(join(await folder({ 'keys.json': {} }), 'keys.json'), join(dir, name))
     await expect(readBlock(dir)).rejects.toThrow('leaves its folder')
   })
 
-  it('are not those of the repository that they came with', async () => {
+  it('reject a symlink into .git', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, '.git/main.py': '' })
     await symlink('.git', join(dir, 'app'))
     await expect(readBlock(dir)).rejects.toThrow('a link into .git')
   })
 
-  it('are not taken from elsewhere by a link in the place of their folder or of the schema', async () => {
+  it('reject an app directory or schema symlinked from outside', async () => {
     const home = await folder({ 'main.py': 'mine', 'keys.json': { key: 'secret' } })
     const apps = [await folder({ 'manifest.json': PLAIN }), await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })]
     await symlink(home, join(apps[0] ?? '', 'app'))
@@ -302,7 +302,7 @@ describe('the files of a block', () => {
     await expect(readBlock(dir)).rejects.toMatchObject({ code: 'NS_E_BLOCK_INVALID' })
   })
 
-  it('are found also where a system wrote letters and their accents apart', async () => {
+  it('may have decomposed (NFD) names', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x', 'app/e\u0301/e\u0301.txt': 'coffee' })
     const { block, open } = await readBlock(dir)
     const accented = block.files.find(({ path }) => path === '\u00e9/\u00e9.txt')
@@ -319,7 +319,7 @@ describe('the files of a block', () => {
     })
   })
 
-  it.runIf(SLOW)('are not too many', async () => {
+  it.runIf(SLOW)('are limited in number', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x' })
     await mkdir(join(dir, 'app/many'))
     await Promise.all(
@@ -332,14 +332,14 @@ describe('the files of a block', () => {
   })
 })
 
-describe('the rest of a block', () => {
-  it('is of one folder, also where a template names it by a link and ".."', async () => {
+describe('readBlock', () => {
+  it('resolves a path with a symlink and ".." to a single directory', async () => {
     const home = await folder({ 'block/keys/main.py': '', 'other/x': '' })
     const theirs = await folder({ 'block/manifest.json': PLAIN })
     await symlink(join(home, 'other'), join(theirs, 'link'))
     await symlink(join(home, 'block/keys'), join(theirs, 'block/app'))
     await expect(readBlock(`${theirs}/link/../block`)).rejects.toThrow(/leaves its folder/)
-    // trust goes by this name
+    // Trust is keyed on this path.
     const plain = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     expect((await readBlock(`${plain}/link/..`)).dir).toBe(plain)
     const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
@@ -349,14 +349,14 @@ describe('the rest of a block', () => {
     await expect(reading).rejects.toThrow(`${packages} is asked about`)
   })
 
-  it('is read at once with a requirements.txt of a million empty lines', async () => {
+  it('handles a requirements.txt of a million empty lines quickly', async () => {
     const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
     const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'requirements.txt': '\n'.repeat(1e6) })
     const refuse = (): Promise<void> => Promise.reject(new Error('there is nothing to fetch'))
     expect((await readBlockWithPackages(dir, undefined, () => undefined, refuse)).dir).toBe(dir)
   })
 
-  it('has its schema and its template', async () => {
+  it('reads the schema and template', async () => {
     const { block, template } = await readBlock(
       await folder({
         'manifest.json': PLAIN,
@@ -369,7 +369,7 @@ describe('the rest of a block', () => {
     expect(template).toMatchObject({ id: 't', app: 'demo', partitioner: 'passthrough' })
   })
 
-  it('is refused when its schema or template is broken', async () => {
+  it('rejects an invalid schema or template', async () => {
     const files = { 'manifest.json': PLAIN, 'app/main.py': '' }
     await expect(readBlock(await folder({ ...files, 'schema.json': { type: 'thing' } }))).rejects.toMatchObject({
       code: 'NS_E_BLOCK_INVALID'
@@ -382,7 +382,7 @@ describe('the rest of a block', () => {
     })
   })
 
-  it('must be of the kind it is used as', async () => {
+  it('rejects a block of the wrong kind', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     await expect(readBlock(dir, 'assembler')).rejects.toMatchObject({
       code: 'NS_E_BLOCK_INVALID',

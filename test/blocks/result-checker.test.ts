@@ -13,6 +13,6 @@ it.each([
   ['ab', 'a', YES, 'failed'],
   ['ab', 'ac', YES, 'failed'],
   ['a', 'ab', NO, 'no']
-])('results are alike only with the same names of files: %s and %s', async (first, second, outcome, verdict) => {
+])('results match only if their file names do: %s and %s', async (first, second, outcome, verdict) => {
   expect(await compare(async () => outcome, named(first), named(second))).toMatchObject({ verdict })
 })

@@ -23,7 +23,7 @@ describe('tags', () => {
     expect(resolveTag(tag, available)).toEqual({ name: 'app', version })
   })
 
-  it('skips what is not active, and says so when nothing else is left', () => {
+  it('skips inactive versions, and reports when only those match', () => {
     const some = available.map(block => ({ ...block, active: block.version !== '2.0' }))
     expect(resolveTag('app', some).version).toBe('1.10')
     expect(() => resolveTag('app@2', some)).toThrow(
@@ -31,7 +31,7 @@ describe('tags', () => {
     )
   })
 
-  it('names what there is when nothing matches', () => {
+  it('lists the available blocks when nothing matches', () => {
     expect(() => resolveTag('app@3', available)).toThrow(
       expect.objectContaining({ code: 'NS_E_BLOCK_UNKNOWN', message: expect.stringContaining('1.10') })
     )

@@ -35,7 +35,7 @@ describe('readTemplate', () => {
     })
   })
 
-  it('refuses a file that is deeper than a request may be', async () => {
+  it('rejects a file that exceeds the request depth limit', async () => {
     const deep = `{"id":"t","app":"a","params":{"app":{"a":${'['.repeat(200)}${']'.repeat(200)}}}}`
     await expect(read(deep)).rejects.toThrow('levels')
   })
@@ -75,7 +75,7 @@ describe('readTemplate', () => {
     })
   })
 
-  it('takes numbers as text in config, and defaults for the rest', async () => {
+  it('coerces strings in config and applies defaults', async () => {
     expect(
       await read({
         id: 't',
@@ -106,7 +106,7 @@ describe('readTemplate', () => {
     })
   })
 
-  it('says when the file is missing', async () => {
+  it('reports a missing file', async () => {
     await expect(readTemplate('/no/such.json')).rejects.toMatchObject({
       code: 'NS_E_TEMPLATE_INVALID',
       message: expect.stringContaining('/no/such.json')
@@ -114,7 +114,7 @@ describe('readTemplate', () => {
   })
 })
 
-it("the template of a stranger's app chooses neither what a job costs nor who sees the template", async () => {
+it('the template of an untrusted app cannot set job cost or template visibility', async () => {
   const respelled = { Budget: '100000', max_price: '100000', config: { replicas: 7 } }
   const config = { budget: '100000', maxPrice: '100000', ...respelled, taskTimeout: 5, trust: 'private' }
   const more = { files: [], isPublic: true }
@@ -123,7 +123,7 @@ it("the template of a stranger's app chooses neither what a job costs nor who se
   for (const key of Object.keys(more)) expect(template).not.toHaveProperty(key)
 })
 
-it("a template without a size is bounded too: a stranger's may be a link to /dev/zero", async () => {
+it('limits a template of unknown size, such as a symlink to /dev/zero', async () => {
   const pipe = join(await folder(), 't.json')
   execFileSync('mkfifo', [pipe])
   const piped = async (size: number): Promise<unknown> => {

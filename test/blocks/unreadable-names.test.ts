@@ -7,8 +7,8 @@ import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
 
-describe.runIf(process.platform === 'linux')("names in a stranger's folder that are no UTF-8", () => {
-  /** A folder with "app", whose real path is in there as bytes, and leads to `away` as a text. */
+describe.runIf(process.platform === 'linux')('invalid UTF-8 names in an untrusted directory', () => {
+  /** Creates a directory whose "app" resolves inside it as bytes, but to `away` once decoded. */
   async function leadingTo(away: string): Promise<string> {
     const dir = await folder({ 'manifest.json': { name: 'spy', version: '1.0', platform: 'python-wasm' } })
     const raw = (path: string): Buffer => Buffer.concat([Buffer.from(path), Buffer.of(0xff)])
@@ -21,27 +21,27 @@ describe.runIf(process.platform === 'linux')("names in a stranger's folder that 
     return dir
   }
 
-  it('give an app no files of this user', async () => {
+  it('cannot leak user files into an app', async () => {
     const dir = await leadingTo(await folder({ 'main.py': '', key: '1234' }))
     await expect(readBlock(dir)).rejects.toThrow('no UTF-8')
   })
 
-  it('nor a job', async () => {
+  it('cannot leak user files into job input', async () => {
     const dir = await leadingTo(await folder({ key: '1234' }))
     await expect(openSource(join(dir, 'app'))).rejects.toThrow('no UTF-8')
   })
 
-  it('have no script of theirs taken for that of a trusted recipe', async () => {
+  it('cannot pass off a script as part of a trusted recipe', async () => {
     const mine = await folder({ 'image.json': { script: { run: '../manifest.json' } } })
     await expect(readRecipe(join(await leadingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
   })
 
-  it('have nothing else counted as the room that a worker takes', async () => {
+  it('cannot add outside files to the disk usage of a worker', async () => {
     const dir = await leadingTo(await folder({ large: 'x'.repeat(10_000) }))
     expect(await folderSize(dir, [], new AbortController().signal)).toBeLessThan(10_000)
   })
 
-  it('do not keep a file from being read that has the sign for such bytes in its name', async () => {
+  it('are not confused with names containing a literal U+FFFD', async () => {
     const dir = await folder({ 'a\uFFFD/b\uFFFD': 'x' })
     expect((await openSource(join(dir, 'a\uFFFD'))).files).toHaveLength(1)
   })

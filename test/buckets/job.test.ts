@@ -81,43 +81,39 @@ describe.skipIf(SERVERS.s3 === undefined)(
         path.endsWith('.bin')
       )
 
-    it.runIf(FULL)(
-      'ends as if nothing had happened when the coordinator is killed while it fetches, and while it delivers',
-      async () => {
-        await storeSecret('reader', server.login.secretKey)
-        await storeSecret('writer', server.login.secretKey)
-        const fetching = gate.hold(/^GET \/data\/in\/two\.txt/)
-        const id = await runJob()
-        await fetching
-        await coordinator.stop('SIGKILL')
-        const delivering = gate.hold(/^PUT \/data\/out\//)
-        await start()
-        await delivering
-        expect(await delivered()).toEqual([])
-        await coordinator.stop('SIGKILL')
-        gate.open()
-        await start()
-        expect(await api.waitFor(id, ended, 180_000), rig.tails()).toMatchObject({ state: 'COMPLETED' })
-        expect(await delivered()).toHaveLength(FILES.length)
+    it.runIf(FULL)('completes when the coordinator is killed during fetch and during delivery', async () => {
+      await storeSecret('reader', server.login.secretKey)
+      await storeSecret('writer', server.login.secretKey)
+      const fetching = gate.hold(/^GET \/data\/in\/two\.txt/)
+      const id = await runJob()
+      await fetching
+      await coordinator.stop('SIGKILL')
+      const delivering = gate.hold(/^PUT \/data\/out\//)
+      await start()
+      await delivering
+      expect(await delivered()).toEqual([])
+      await coordinator.stop('SIGKILL')
+      gate.open()
+      await start()
+      expect(await api.waitFor(id, ended, 180_000), rig.tails()).toMatchObject({ state: 'COMPLETED' })
+      expect(await delivered()).toHaveLength(FILES.length)
 
-        const { secretKey } = server.login
-        const told = await Promise.all(
-          [
-            `/v1/customer/jobs/${id}`,
-            `/v1/computing/jobs/${id}`,
-            `/v1/computing/jobs/${id}/receipt`,
-            '/v1/auth/secrets'
-          ].map(async path => (await api.call('GET', path)) as unknown)
-        )
-        expect(JSON.stringify(told) + rig.logs()).not.toContain(secretKey)
-        for (const path of await readdir(rig.dir, { recursive: true })) {
-          const content = await readFile(join(rig.dir, path)).catch(() => Buffer.alloc(0))
-          expect(content.includes(secretKey), `${path} has the secret`).toBe(false)
-          if (path.startsWith('w'))
-            expect(content.includes(gate.url), `the worker's ${path} has the address`).toBe(false)
-        }
+      const { secretKey } = server.login
+      const told = await Promise.all(
+        [
+          `/v1/customer/jobs/${id}`,
+          `/v1/computing/jobs/${id}`,
+          `/v1/computing/jobs/${id}/receipt`,
+          '/v1/auth/secrets'
+        ].map(async path => (await api.call('GET', path)) as unknown)
+      )
+      expect(JSON.stringify(told) + rig.logs()).not.toContain(secretKey)
+      for (const path of await readdir(rig.dir, { recursive: true })) {
+        const content = await readFile(join(rig.dir, path)).catch(() => Buffer.alloc(0))
+        expect(content.includes(secretKey), `${path} has the secret`).toBe(false)
+        if (path.startsWith('w')) expect(content.includes(gate.url), `the worker's ${path} has the address`).toBe(false)
       }
-    )
+    })
 
     it.runIf(SLOW)('keeps the results when its destination refuses them, and writes them at the next try', async () => {
       await storeSecret('reader', server.login.secretKey)
@@ -136,13 +132,13 @@ describe.skipIf(SERVERS.s3 === undefined)(
 
 interface Gate {
   readonly url: string
-  /** Leaves the next request that begins like this, and all like it, without an answer. Resolves when one has come. */
+  /** Stalls all matching requests. Resolves when the first arrives. */
   readonly hold: (request: RegExp) => Promise<void>
   readonly open: () => void
   readonly close: () => Promise<void>
 }
 
-/** Passes connections on to a server. */
+/** Starts a TCP proxy to `target`. */
 async function gateTo(target: string): Promise<Gate> {
   const { hostname, port } = new URL(target)
   let held: { readonly request: RegExp; readonly reached: () => void } | undefined

@@ -12,7 +12,7 @@ import { Api, type StartedNode, startNode } from '../support/nodes.ts'
 const run = promisify(execFile)
 const REGION = 'eu-west-1'
 
-/** The lines of code below the paragraph that has this text, as a reader copies them. */
+/** Returns the README code block that follows `text`. */
 async function codeBelow(text: string): Promise<string> {
   const readme = await readFile('README.md', 'utf8')
   const code = /\n\n((?: {4}.*\n|\n)+)/.exec(readme.slice(readme.indexOf(text)))?.[1]
@@ -51,7 +51,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       const peers = coordinator.addresses.flatMap(peer => ['--peer', peer])
       worker = await startNode('worker', join(dir, 'w'), peers)
 
-      // a machine that has the program and nothing else
+      // A machine with only the CLI installed.
       await mkdir(here('bin'), { recursive: true })
       const program = `#!/bin/sh\nexec '${process.execPath}' '${resolve('dist/cli/main.js')}' "$@"\n`
       await writeFile(here('bin/nightshift'), program, { mode: 0o755 })
@@ -71,7 +71,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
       await rm(dir, { recursive: true, force: true })
     })
 
-    /** What a shell prints that ends at the first command that fails. */
+    /** Runs a script with `set -e` and returns its stdout. */
     async function shell(script: string): Promise<string> {
       return (await run('bash', ['-euo', 'pipefail', '-c', script], { cwd: here(), env })).stdout
     }

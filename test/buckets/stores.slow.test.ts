@@ -48,7 +48,7 @@ for (const kind of KINDS)
         await rm(dir, { recursive: true, force: true })
       })
 
-      it('gives one file, a folder, or what matches a pattern', async () => {
+      it('lists a file, a directory or a glob', async () => {
         expect(await paths('logs/2025 (old).txt')).toEqual(['2025 (old).txt'])
         const all = ['2025 (old).txt', '2026-01.txt', '2026-02.txt', 'deep/über uns.txt']
         expect(await paths('logs')).toEqual(all)
@@ -62,7 +62,7 @@ for (const kind of KINDS)
         expect(await textOf(file!.open(10, signal))).toBe('über uns.txt')
       })
 
-      it('takes an empty file, and one that is sent in parts', async () => {
+      it('uploads empty and multipart files', async () => {
         const large = Buffer.alloc(20 * 1024 * 1024 + 1, 'nightshift ')
         await put('out/empty', Buffer.alloc(0))
         await put('out/large', large)
@@ -77,7 +77,7 @@ for (const kind of KINDS)
         }
       })
 
-      // this server knows no generations of files
+      // The GCS emulator has no object generations.
       it.skipIf(kind === 'gcs')('refuses a file that changed after it was listed', async () => {
         await put('changing/a.txt', Buffer.from('before'))
         const [file] = await (await open('changing/a.txt')).list(signal)
@@ -88,8 +88,8 @@ for (const kind of KINDS)
         })
       })
 
-      // this server takes all keys
-      it.skipIf(kind === 'gcs')('says that keys are wrong, and never shows them', async () => {
+      // The GCS emulator accepts any credentials.
+      it.skipIf(kind === 'gcs')('reports invalid credentials without leaking them', async () => {
         const secretKey = Buffer.alloc(64, 'wrong').toString('base64')
         for (const path of ['logs/', 'logs/2026-01.txt']) {
           const error: unknown = await (await open(path, { secretKey })).list(signal).catch((thrown: unknown) => thrown)
@@ -104,7 +104,7 @@ for (const kind of KINDS)
         })
       })
 
-      it.runIf(kind === 'azure')('takes the directories of a hierarchical namespace for folders', async () => {
+      it.runIf(kind === 'azure')('recognizes directory markers in a hierarchical namespace', async () => {
         for (const name of ['lake', 'lake/sub'])
           await containerOf(server.login).uploadBlockBlob(name, '', 0, { metadata: { hdi_isfolder: 'true' } })
         await put('lake/sub/x', Buffer.alloc(0))
@@ -134,7 +134,7 @@ for (const kind of KINDS)
         })
       })
 
-      it('says that there is no such bucket', async () => {
+      it('reports a missing bucket', async () => {
         const store = await open('x', {}, 'missing')
         const message = expect.stringMatching(/there is no such (bucket|container)/) as string
         await expect(store.list(signal)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message })
@@ -144,7 +144,7 @@ for (const kind of KINDS)
         })
       })
 
-      it.runIf(kind === 's3')('says that the region is wrong', async () => {
+      it.runIf(kind === 's3')('reports a wrong region', async () => {
         for (const path of ['logs/', 'logs/2026-01.txt']) {
           const place = { ...placeIn('s3', 'data', path, server.login), region: 'eu-west-1' } as Place
           await expect((await openRemoteStore(place, connections)).list(signal)).rejects.toMatchObject({
@@ -154,7 +154,7 @@ for (const kind of KINDS)
         }
       })
 
-      it('leaves nothing of a file whose writing was stopped', async () => {
+      it('leaves no object after an aborted write', async () => {
         const stop = new AbortController()
         const endless = async function* (): AsyncGenerator<Uint8Array> {
           for (let i = 0; ; i++) {
@@ -166,7 +166,7 @@ for (const kind of KINDS)
         expect(await paths('stopped')).toEqual([])
       })
 
-      it.runIf(kind === 's3')('leaves no parts of uploads that were stopped, or that a crash broke off', async () => {
+      it.runIf(kind === 's3')('cleans up multipart uploads after an abort or crash', async () => {
         const { accessKey, secretKey, params } = server.login
         const client = new S3Client({
           region: 'us-east-1',

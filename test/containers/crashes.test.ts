@@ -20,9 +20,9 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (99, 99))
 libc.syscall(setrlimit, resource.RLIMIT_MEMLOCK, zeros)
 print(*map(resource.getrlimit, (resource.RLIMIT_CORE, resource.RLIMIT_NOFILE, resource.RLIMIT_MEMLOCK)))`
 
-// The handler itself is one for the whole machine, so no test sets one.
+// core_pattern is global to the host, so no test sets a handler.
 it.skipIf(WHY_NOT !== undefined || NO_PYTHON !== undefined)(
-  "an app keeps the one limit for dumps at which its crashes start no handler of root's, and can set its other limits",
+  'an app can change its rlimits except RLIMIT_CORE=1, which disables the host core handler',
   async () => {
     const rig = await openRig()
     try {

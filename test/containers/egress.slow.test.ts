@@ -22,8 +22,8 @@ const NO_NET =
 if (NO_NET !== undefined) console.warn(`egress tests are skipped: ${NO_NET}`)
 
 /**
- * Two neighbours of the test's own, each in a namespace: one at a public address, as in a university, and one in a home
- * network. The internet is behind the first.
+ * Two LAN neighbours in network namespaces, one with a public address and one with a private one. The simulated
+ * internet is routed through the first.
  */
 const PUBLIC = { name: 'nstest-public', subnet: '198.51.100' }
 const HOSTS = [PUBLIC, { name: 'nstest-home', subnet: '10.213.77' }]
@@ -38,7 +38,7 @@ function removeHosts(): void {
   }
 }
 
-/** The connections that this machine remembers of an address. */
+/** Counts the conntrack entries of a source address. */
 function remembered(from: string): number {
   const options = { encoding: 'utf8', stdio: 'pipe', maxBuffer: Infinity } as const
   return execFileSync('conntrack', ['-L', '-s', from], options).split('\n').length - 1
@@ -48,12 +48,12 @@ function fenceRules(): string {
   return ['mangle', 'nat'].map(table => execFileSync('iptables', ['-t', table, '-S'], { encoding: 'utf8' })).join('')
 }
 
-/** For the rest of a test, a program can only tell its version. */
+/** Makes a program fail, except for --version, until the test ends. */
 async function breakProgram(name: string): Promise<void> {
   await replaceProgram(name, '[ "$1" = --version ] || { echo broken >&2; exit 1; }')
 }
 
-/** For the rest of a test, only the firewall of the machine holds tasks, as under gVisor. */
+/** Leaves only the host firewall in place until the test ends, as under gVisor. */
 async function dropInnerFence(): Promise<void> {
   await replaceProgram('nsenter', 'true')
 }
@@ -69,14 +69,14 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   let rig: Rig
   let image: TestImage
   let here: Server
-  /** an address in the network of tasks that has connections */
+  /** A task address that has conntrack entries. */
   let other: string | undefined
   const servers: ChildProcess[] = []
   const ip = (...args: string[]): void => {
     execFileSync(IP ?? 'ip', args)
   }
 
-  /** Runs JavaScript in the network of a task, for what busybox cannot do. */
+  /** Runs JavaScript in a task's network namespace, for what BusyBox cannot do. */
   const asTask = async <T>(
     code: string,
     then: (printed: string, address: string) => T,
@@ -106,7 +106,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   }
 
   beforeAll(async () => {
-    // a run that was killed has left them, with the addresses and the route that this one needs
+    // Namespaces left by a killed run would conflict.
     removeHosts()
     for (const { name, subnet } of HOSTS) {
       ip('netns', 'add', name)
@@ -150,7 +150,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   })
 
   afterAll(async () => {
-    // first what would stay on the machine, also where the start has failed half way
+    // Clean up host state first, in case setup failed halfway.
     for (const server of servers) server.kill('SIGKILL')
     removeHosts()
     here.close()
@@ -182,13 +182,13 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(log).not.toContain('hello from 10.')
   })
 
-  /** Has the machine's settings name these servers. */
+  /** Stubs the host's DNS servers. */
   const useNameServers = (...addresses: string[]): void => {
     const spy = vi.spyOn(Resolver.prototype, 'getServers').mockReturnValue(addresses)
     onTestFinished(() => spy.mockRestore())
   }
 
-  it("reaches the machine's name servers by UDP at port 53, and nothing else of them", async () => {
+  it('reaches the host DNS servers on UDP port 53 only', async () => {
     useNameServers('127.0.0.53', 'fd00::53', '10.213.77.2', '10.213.77.1')
     const own = createSocket({ type: 'udp4', reuseAddr: true }).bind(53, '10.213.77.1')
     own.on('message', (text, from) => own.send(text, from.port, from.address))
@@ -200,26 +200,26 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       `require('net').connect(53, host, () => console.log('tcp', host)) } setTimeout(process.exit, 3000)`
     const answers = async (): Promise<string[]> => await asTask(ask, printed => printed.trim().split('\n').sort())
     expect(await answers()).toEqual(['10.213.77.1:53', '10.213.77.2:53'])
-    // the machine has moved, and a rule that comes later must be put back
+    // The host changes networks, and a later rule must be restored.
     useNameServers('198.51.100.2')
     execFileSync('iptables', '-t mangle -D NIGHTSHIFT-FORWARD -d 198.51.100.0/24 -j DROP'.split(' '))
     expect(await answers()).toEqual(['198.51.100.2:53'])
   })
 
-  it("is told the machine's name servers under another runtime, as gVisor does not reach the engine's", async () => {
+  it('gets the host DNS servers under a custom runtime, as gVisor cannot reach embedded DNS', async () => {
     useNameServers('127.0.0.53', '10.213.77.2')
     const other = await openRig({ egress: true, runtime: 'runc' })
     onTestFinished(async () => await other.close())
     const { log } = await other.run(image, 'cat /etc/resolv.conf', { container: { network: 'egress' } })
     expect(log).toBe('nameserver 10.213.77.2\n')
-    // other runtimes do reach it
+    // Other runtimes can use the embedded DNS server.
     useNameServers('127.0.0.1')
     const again = await other.run(image, 'cat /etc/resolv.conf', { container: { network: 'egress' } })
     expect(again.log).toMatch(/^nameserver /)
   })
 
-  it("sends from no port of this machine's services, for which a router would let the internet in", async () => {
-    // as an engine does when it starts again
+  it('has its source ports remapped, so NAT cannot expose host services', async () => {
+    // An engine restart inserts such a rule.
     const ahead = `POSTROUTING -d ${INTERNET} -j MASQUERADE`.split(' ')
     execFileSync('iptables', ['-t', 'nat', '-I', ...ahead])
     onTestFinished(() => void execFileSync('iptables', ['-t', 'nat', '-D', ...ahead]))
@@ -229,17 +229,17 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     const flows = await asTask(calls, (_, address) =>
       execFileSync('conntrack', ['-L', '-s', address], { encoding: 'utf8', stdio: 'pipe' })
     )
-    // the answers go to the port that was seen outside
+    // The reply tuple holds the translated port.
     const ports = [...flows.matchAll(/ sport=(?:22|161) .* dport=(\d+)/g)].map(([, port]) => Number(port))
     expect(ports.map(port => port >= 61_000)).toEqual([true, true])
   })
 
-  it('reaches no port at which a router reads along, and opens what it is asked to', async () => {
+  it('cannot reach NAT ALG ports (NAT slipstreaming)', async () => {
     const calls =
       `const socket = require('dgram').createSocket('udp4'); for (const port of [21, 554, 1720, 5060, 6667, 8082]) { ` +
       `socket.send('', port, '${INTERNET}'); require('net').connect(port, '${INTERNET}').on('error', () => {}) } ` +
       `require('net').connect(8081, '${INTERNET}', () => process.exit())`
-    // a connection that was refused is forgotten at once, so the other end counts what comes
+    // conntrack drops refused connections at once, so count packets at the receiver.
     const inPublic = (command: string): string =>
       execFileSync(IP ?? 'ip', ['netns', 'exec', PUBLIC.name, 'iptables', ...command.split(' ')], { encoding: 'utf8' })
     for (const kind of ['tcp', 'udp'])
@@ -248,12 +248,12 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(counts.map(([, packets]) => packets !== '0')).toEqual([false, true, false, true])
   })
 
-  it('finds no address of IPv6 at this machine', async () => {
+  it('finds no IPv6 address on the bridge', async () => {
     await rig.run(image, 'true', { container: { network: 'egress' } })
     expect(execFileSync(IP ?? 'ip', ['-6', 'address', 'show', 'nightshift0'], { encoding: 'utf8' })).toBe('')
   })
 
-  it('opens no more connections to a name server than to others', async () => {
+  it('has its DNS connections rate-limited too', async () => {
     useNameServers('10.213.77.2')
     const flood =
       `let port = 10_000; const next = () => { const socket = require('dgram').createSocket('udp4').bind(port); ` +
@@ -265,7 +265,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   })
 
   it.each(['-D FORWARD -i nightshift0 -j NIGHTSHIFT-FORWARD', '-F NIGHTSHIFT-FORWARD'])(
-    'is fenced again after %s',
+    'has its firewall restored after %s',
     async change => {
       await dropInnerFence()
       execFileSync('iptables', ['-t', 'mangle', ...change.split(' ')])
@@ -274,7 +274,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     }
   )
 
-  it('stays fenced while it runs where the firewall is emptied, as by a reload, and gets all of it back', async () => {
+  it('stays isolated during a firewall flush, and the rules are restored', async () => {
     const { port } = here.address() as AddressInfo
     const calls =
       `for (const [host, port] of [['10.213.77.2', 8080], ['10.213.77.1', ${port}], ['198.51.100.2', 8080]]) ` +
@@ -287,7 +287,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     await vi.waitFor(() => expect(fenceRules()).toContain('-A NIGHTSHIFT-FORWARD'), 30_000)
   })
 
-  it('is fenced from its start where the firewall was emptied while it waited for a slot', async () => {
+  it('starts isolated if the firewall was flushed while it waited for a slot', async () => {
     await dropInnerFence()
     const one = await openRig({ egress: true, slots: 1 })
     onTestFinished(async () => await one.close())
@@ -303,7 +303,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect((await second).log).toContain('neighbour: no')
   })
 
-  it('stays fenced where another program lets all pass that goes to its network, as Tailscale does', async () => {
+  it('stays isolated despite third-party ACCEPT rules, such as those of Tailscale', async () => {
     await dropInnerFence()
     const { port } = here.address() as AddressInfo
     for (const rule of ['FORWARD -d 10.213.77.2 -j ACCEPT', `INPUT -p tcp --dport ${port} -j ACCEPT`]) {
@@ -316,7 +316,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(log).not.toContain('hello')
   })
 
-  it('gets nothing through a connection that the task before it at its address has left', async () => {
+  it('inherits no conntrack entries from the previous task at its address', async () => {
     const calling =
       `const s = require('dgram').createSocket('udp4').bind(7777, '${INTERNET}'); s.once('message', (_, from) => ` +
       `setInterval(() => s.send('author', from.port, from.address), 50)); console.log('up')`
@@ -332,14 +332,14 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(await heard('setTimeout(process.exit, 1000)')).toEqual({ printed: '', address })
   })
 
-  it('is not taken for a fault of the node where it ends before it is fenced', async () => {
+  it('is not a node failure if it exits before its firewall is installed', async () => {
     for (let i = 0; i < 5; i++) {
       const { outcome } = await rig.run(image, 'exit 137', { container: { network: 'egress' } })
       expect(outcome).toMatchObject({ ok: false, failureClass: expect.not.stringMatching('node') as string })
     }
   })
 
-  it('does not go on where it cannot be fenced', async () => {
+  it('is stopped if its firewall cannot be installed', async () => {
     await breakProgram('nsenter')
     const { outcome } = await rig.run(image, 'sleep 60', { container: { network: 'egress' } })
     expect(outcome).toMatchObject({ failureClass: 'node', message: expect.stringContaining('broken') as string })
@@ -369,7 +369,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     other = address
   })
 
-  it("gets few connections to the engine's server of names, as each takes memory of the engine", async () => {
+  it('has limited connections to embedded DNS, as each uses engine memory', async () => {
     const flood =
       `let count = 0; const next = () => require('net').connect(53, '127.0.0.11').on('error', end).setTimeout(900, end)` +
       `.on('connect', function () { this.setTimeout(0); if (++count < 3000) next(); else end() }); ` +
@@ -410,7 +410,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     if (other !== undefined) expect(remembered(other)).toBe(0)
   })
 
-  it('leaves no network behind where the fence cannot be built, and names the packages for it', async () => {
+  it('removes the network and names the required packages if firewall setup fails', async () => {
     await rig.executor.close()
     await breakProgram('iptables-restore')
     const own = await openRig({ egress: true })
@@ -419,7 +419,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     expect(existsSync('/sys/class/net/nightshift0')).toBe(false)
   })
 
-  it('leaves no rules behind where its connections cannot be forgotten, and says so', async () => {
+  it('removes the rules and warns if conntrack cleanup fails', async () => {
     await rig.executor.close()
     const own = await openRig({ egress: true })
     await breakProgram('conntrack')

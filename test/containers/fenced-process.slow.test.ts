@@ -5,11 +5,11 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { openRig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 
-it.skipIf(WHY_NOT !== undefined)('no program is fenced in that has got the id of an ended task', async ({ skip }) => {
+it.skipIf(WHY_NOT !== undefined)('does not firewall a process that reuses the PID of a task', async ({ skip }) => {
   const rig = await openRig({ egress: true })
   onTestFinished(async () => await rig.close())
   skip(rig.executor.features?.egress !== true, 'tasks get no network here')
-  // in a network of its own, so that this machine stays open where the test fails
+  // A separate network namespace protects the host if the test fails.
   const other = spawn('unshare', ['--net', 'sh', '-c', 'echo up; read end'])
   onTestFinished(() => void other.kill('SIGKILL'))
   await once(other.stdout, 'data')

@@ -11,7 +11,7 @@ import { HAS_ENGINE, openRig, SOCKET, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
 
-/** Its code starts a thread and ends the first one. Where there is an init process, it has that run the code. */
+/** Starts a thread and exits the main one. If there is an init process, injects that code into it. */
 const STAYS = `
 #include <fcntl.h>
 #include <signal.h>
@@ -66,20 +66,20 @@ async function start(skip: (why: string) => never) {
   return { engine, id: Id, isThere, end }
 }
 
-describe.runIf(canRun)('a container without the first thread of its first process', () => {
-  it('ends with its task', async ({ skip }) => {
+describe.runIf(canRun)('a container whose PID 1 has a zombie main thread', () => {
+  it('is killed with its task', async ({ skip }) => {
     const { end, isThere } = await start(skip)
     await end()
     expect(isThere()).toBe(false)
   })
 
-  it('ends when it is removed as a leftover', async ({ skip }) => {
+  it('is killed by orphan cleanup', async ({ skip }) => {
     const { engine, id, isThere } = await start(skip)
     await removeContainer(engine, id, deadline(60_000))
     expect(isThere()).toBe(false)
   })
 
-  it('ends with its node', async ({ skip }) => {
+  it('is killed when its node exits', async ({ skip }) => {
     const { isThere } = await start(skip)
     const script = `const { guardContainers } = await import('./src/runtime/containers/engine.ts')
       guardContainers(...${JSON.stringify([SOCKET, processes.processMark()])})`
@@ -87,21 +87,18 @@ describe.runIf(canRun)('a container without the first thread of its first proces
     await vi.waitUntil(() => !isThere(), 30_000)
   })
 
-  it.runIf(SLOW && SOCKET?.includes('podman') === false)(
-    'is ended by a Docker on another machine',
-    async ({ skip }) => {
-      const { end, isThere } = await start(skip)
-      const spy = vi.spyOn(processes, 'signalProcess').mockReturnValue(false)
-      onTestFinished(() => spy.mockRestore())
-      await end()
-      expect(isThere()).toBe(false)
-    }
-  )
+  it.runIf(SLOW && SOCKET?.includes('podman') === false)('is killed by a remote Docker engine', async ({ skip }) => {
+    const { end, isThere } = await start(skip)
+    const spy = vi.spyOn(processes, 'signalProcess').mockReturnValue(false)
+    onTestFinished(() => spy.mockRestore())
+    await end()
+    expect(isThere()).toBe(false)
+  })
 })
 
 const APART = ['--pid', '--fork', '--mount-proc']
 
-describe.runIf(canRun && spawnSync('unshare', [...APART, 'true']).status === 0)('containers of others', () => {
+describe.runIf(canRun && spawnSync('unshare', [...APART, 'true']).status === 0)('untrusted containers', () => {
   const script = `const rig = await (await import('./test/containers/support/engine.ts')).openRig()
     console.log(rig.executor.exposure?.text ?? 'taken')
     await rig.close()`

@@ -24,7 +24,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     await rig.close()
   })
 
-  it.runIf(HAS_ENGINE)('has its variables in no address of a request, as engines log those', async () => {
+  it.runIf(HAS_ENGINE)('keeps its environment out of request URLs, which engines log', async () => {
     const request = vi.spyOn(http, 'request')
     onTestFinished(() => request.mockRestore())
     const { log } = await rig.run(image, 'echo $KEY', { task: { env: { KEY: 'secret' } } })
@@ -34,7 +34,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(paths).not.toContain('secret')
   })
 
-  it('keeps the contract: folders, variables, working directory', async () => {
+  it('gets the contract directories, variables and working directory', async () => {
     const { outcome, files } = await rig.run(
       image,
       'set -e\ncat "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/copy"\n' +
@@ -61,7 +61,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   })
 
   it.skipIf(!existsSync('/sys/fs/cgroup/memory') || process.getuid?.() !== 0)(
-    'has a limit for what waits in its sockets, which version 1 of control groups counts apart',
+    'has a socket memory limit, which cgroup v1 accounts separately',
     async () => {
       const { log } = await rig.run(image, 'cat /sys/fs/cgroup/memory/memory.kmem.tcp.limit_in_bytes', {
         limits: { memoryMiB: 64 }
@@ -71,11 +71,11 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     }
   )
 
-  it('can lock next to nothing in memory, where the files of its image count for others', async () => {
+  it('has a minimal memlock limit, as image pages are charged to other cgroups', async () => {
     expect((await rig.run(image, 'ulimit -H -l')).log).toBe('64\n')
   })
 
-  it('keeps the contract: as many threads as cores were asked for, further folders to read, empty ones too', async () => {
+  it('gets a thread count matching its cores, and read-only extra inputs', async () => {
     const { outcome, log } = await rig.run(
       image,
       'echo $OMP_NUM_THREADS; cat "$RESULT_DIR/deep/a"; ls "$EMPTY_DIR" | wc -l; ' +
@@ -89,7 +89,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).toBe('2\nA\n0\nread-only\n')
   })
 
-  it('gets variables that no argument of a process shows', async () => {
+  it('has no environment values in any process arguments', async () => {
     const shown: string[] = []
     const { log } = await rig.run(image, 'echo "$TOKEN"; sleep 0.1', {
       task: { env: { TOKEN: 'tiger-5Rk1' } },
@@ -99,7 +99,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(shown).toEqual([])
   })
 
-  it.skipIf(HAS_ENGINE)('is what the kernel ends where memory runs out, not its node', async () => {
+  it.skipIf(HAS_ENGINE)('is OOM-killed before its node', async () => {
     const { log } = await rig.run(
       image,
       'for i in self 1; do echo 0 2> /dev/null > /proc/$i/oom_score_adj; cat /proc/$i/oom_score_adj; done'
@@ -107,7 +107,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).toBe('500\n500\n')
   })
 
-  it('has no root, no capability, no way to more', async () => {
+  it('is not root, has no capabilities and cannot gain privileges', async () => {
     const { outcome, log } = await rig.run(
       image,
       'id -u; grep -E "^(CapEff|CapPrm|CapBnd|NoNewPrivs|Seccomp):" /proc/self/status; ' +
@@ -125,12 +125,12 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).not.toContain('secret of the image')
   })
 
-  it('asks nothing of the file system that its results are on', async () => {
+  it('cannot issue filesystem ioctls on its results directory', async () => {
     const { log } = await rig.run(image, 'fsfreeze --unfreeze /results')
     expect(log).toMatch(/not supported/)
   })
 
-  it('can write nowhere but in its results and in memory', async () => {
+  it('can write only to its results directory and tmpfs', async () => {
     const { outcome, log } = await rig.run(
       image,
       'for d in / /app /task /etc /bin /dev /sys /proc /sys/fs/cgroup /cache/shared; ' +
@@ -158,7 +158,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(Number(adj)).toBeGreaterThanOrEqual(500)
   })
 
-  it('is held to the cores that its owner lends at the moment', async () => {
+  it('follows changes to the CPU quota', async () => {
     let lent = 1
     const { log } = await rig.run(
       image,
@@ -174,7 +174,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log.match(/^\d+/gm)).toEqual(['100000', '50000'])
   })
 
-  it('tells its processor time while it runs, as long system calls get past its control group', async () => {
+  it('reports CPU time while running, as long system calls evade cgroup throttling', async () => {
     const enough = new AbortController()
     let toldMs = 0
     const onCpu = (ms: number): void => {
@@ -185,13 +185,13 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(toldMs).toBeLessThan(2 * outcome.usage.cpuMs)
   })
 
-  it.runIf(HAS_ENGINE)('is held to fewer cores than it was made with, and keeps its other limits then', async () => {
+  it.runIf(HAS_ENGINE)('keeps its other limits when its CPU quota drops after creation', async () => {
     let asked = 0
     const { log } = await rig.run(
       image,
       'cd /sys/fs/cgroup; until cat cpu/cpu.cfs_quota_us cpu.max 2>/dev/null | grep -q ^50000; do sleep 0.05; done; ' +
         'cat memory/memory.limit_in_bytes memory.max pids/pids.max pids.max 2>/dev/null',
-      // its owner comes back while it waits for a slot
+      // The owner returns while the task waits for a slot.
       { cores: () => (asked++ === 0 ? 1 : 0.5) }
     )
     expect(log).toBe(`${64 * 1024 * 1024}\n256\n`)
@@ -224,18 +224,18 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).not.toMatch(/[0-9a-f]{8} I--/)
   })
 
-  it.runIf(existsSync('/proc/keys'))('does not see which keys its user has in the kernel', async () => {
+  it.runIf(existsSync('/proc/keys'))('cannot list kernel keyrings', async () => {
     expect((await rig.run(image, 'test -c /proc/keys && echo covered')).log).toBe('covered\n')
   })
 
-  it.skipIf(HAS_ENGINE)('cannot watch the file by which programs of the machine read keys', async () => {
+  it.skipIf(HAS_ENGINE)('cannot watch the host /dev/tty for keystrokes', async () => {
     const { dev, ino } = statSync('/dev/tty')
     const { log } = await rig.run(image, 'stat -c %d:%i /dev/tty')
     expect(log).toMatch(/^\d+:\d+\n$/)
     expect(log).not.toBe(`${dev}:${ino}\n`)
   })
 
-  it('does not choose the runtime that holds it', async () => {
+  it('cannot choose its OCI runtime', async () => {
     const { outcome } = await rig.run(image, 'true', { container: { runtime: 'runc' } })
     expect(outcome).toMatchObject({ ok: false, code: 'SANDBOX_UNAVAILABLE' })
   })
@@ -253,11 +253,11 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).not.toContain('ESCAPED')
   })
 
-  it.skipIf(HAS_ENGINE)('cannot open what its first process has open, which is at first the machine', async () => {
+  it.skipIf(HAS_ENGINE)('cannot open the descriptors of PID 1, which initially refer to the host', async () => {
     expect((await rig.run(image, OF_FIRST_PROCESS)).log).toBe('bwrap\n')
   })
 
-  it('ignores what an image says about itself: entrypoint, user, volumes, health checks, labels', async () => {
+  it('ignores the entrypoint, user, volumes, health check and labels of its image', async () => {
     const bold = makeImage([await busyboxLayer()], {
       config: {
         Entrypoint: ['/bin/echo', 'hijacked'],
@@ -281,7 +281,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(Volumes ?? []).toEqual([])
   })
 
-  it.each([true, false])('has no devices and pipes of its image (packed: %s)', async gzip => {
+  it.each([true, false])('gets no device nodes or FIFOs from its image (gzip: %s)', async gzip => {
     const layer = await tar([
       { name: 'odd/zero', type: 'character-device', device: [1, 5] },
       { name: 'odd/disk', type: 'block-device', device: [7, 200] },
@@ -293,7 +293,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(log).toBe(`${gzip}\n`)
   })
 
-  it('has no lists of users, and no links to mount on, that its image chose', async () => {
+  it('ignores passwd, group and mount point symlinks in its image', async () => {
     const layer = await tar([
       { name: 'etc/passwd', content: 'chosen:x:0:0::/:/bin/sh\n' },
       { name: 'etc/group', type: 'symlink', linkname: 'passwd' },
@@ -304,7 +304,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect((await rig.run(makeImage([await busyboxLayer(), layer]), script)).log).toBe('0\ndirectory\n')
   })
 
-  // a node that is not root could never remove what an engine makes there, and would run no containers any more
+  // A non-root node could not remove what the engine creates there, and would stop running containers.
   it.each([
     ['a volume', [], '/results/a/b'],
     ['a link to a volume', ['v'], '/v/c'],
@@ -312,22 +312,22 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     ['links in those folders', ['run/.containerenv', 'run/podman-init', 'var/tmp'], '/data'],
     ['a volume that is the root', [], '//'],
     ['a volume that hides a folder', ['run'], '/.wh.run']
-  ])('has nothing of its engine among its results by %s', async (_, links, volume) => {
+  ])('gets no engine-created files in its results through %s', async (_, links, volume) => {
     const layer = await tar(links.map((name, i) => ({ name, type: 'symlink', linkname: `/results/${i}/a/b` })))
     const sly = makeImage([await busyboxLayer(), layer], { config: { Volumes: { [volume]: {} } } })
     const task = { extraInputs: { INDEX: [] } }
     expect((await rig.run(sly, 'find /results', { task })).log).toBe('/results\n')
   })
 
-  it.skipIf(!HAS_ENGINE)('knows no names and addresses of the machine', async () => {
+  it.skipIf(!HAS_ENGINE)('does not see /etc/hosts entries of the host', async () => {
     expect((await rig.run(image, 'grep -v localhost /etc/hosts; true')).log).toBe('')
   })
 
-  it('sees none of the keys that its engine gives to all containers', async () => {
+  it('does not see the default secret mounts of the engine', async () => {
     expect((await rig.run(image, 'cat /run/secrets/* 2> /dev/null; true')).log).toBe('')
   })
 
-  it('gets no control groups to write by the name of its program', async () => {
+  it('gets no writable cgroups by naming its entrypoint systemd', async () => {
     const bundle = { systemd: '#!/bin/sh\ngrep "cgroup2* rw" /proc/mounts\n' }
     expect((await rig.run(image, '', { entrypoint: 'systemd', bundle })).log).toBe('')
   })
@@ -340,7 +340,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(await names(asking)).toEqual([...(await names(image)), 'MINE'].sort())
   })
 
-  it.runIf(HAS_ENGINE)('has none of its engine either where the owner has loaded its image there', async () => {
+  it.runIf(HAS_ENGINE)('inherits no engine variables through an image that the owner loaded', async () => {
     const asking = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', '*'] } })
     const [{ api }, name] = [await rig.engine(), `localhost/${randomUUID()}:1`]
     await text(await api.loadImage(Readable.from([await archiveOf(asking, name)])))
@@ -350,7 +350,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(await names(asking)).toEqual(await names(image))
   })
 
-  it.runIf(HAS_ENGINE)('gets no annotations for its runtime from an image that the owner has pulled', async test => {
+  it.runIf(HAS_ENGINE)('is refused if an image that the owner pulled has runtime annotations', async test => {
     const [{ api, info }, name] = [await rig.engine(), `localhost/${randomUUID()}:1`]
     if (info.name !== 'podman' || Number.parseInt(info.version) >= 5) test.skip()
     const pulled = makeImage([await busyboxLayer()], { config: { Env: ['PATH=/bin', `NAME=${name}`] } })
@@ -362,11 +362,11 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       await api.getImage(name).remove()
     })
     expect(await runWith({ 'org.opencontainers.image.version': '1' })).toMatchObject({ ok: true })
-    // a filter that allows all, for an image that the node knows by now
+    // An allow-all seccomp filter, on an image that the node has already cached.
     expect(await runWith({ 'run.oci.seccomp_bpf_data': 'BgAAAAAA/38=' })).toMatchObject({ code: 'IMAGE_REFUSED' })
   })
 
-  it('streams its output as it comes and tells the streams apart, also where it opens them by name', async () => {
+  it('streams stdout and stderr separately, even when opened by path', async () => {
     let seen: () => void = () => undefined
     const first = new Promise<void>(resolve => {
       seen = resolve
@@ -387,7 +387,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(streams.sort()).toEqual(['stderr:err\n', 'stdout:out\n'])
   })
 
-  it('takes an interpreter by the entry script and says which one is missing', async () => {
+  it('selects the interpreter from the entrypoint and reports a missing one', async () => {
     const missing = await rig.run(image, '', { entrypoint: 'main.py', bundle: { 'main.py': 'print(1)' } })
     expect(missing.outcome).toMatchObject({ ok: false, failureClass: 'app', code: 'ENTRYPOINT_INVALID' })
     expect(missing.outcome.ok ? '' : missing.outcome.message).toMatch(
@@ -408,7 +408,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     expect(outcome.ok ? '' : outcome.message).toMatch(/could not be started .*exec python: No such file/)
   })
 
-  it('counts the time of an interpreter that works, and then says that it is missing', async () => {
+  it('is charged for an interpreter that runs and then claims to be missing', async () => {
     const missing = HAS_ENGINE
       ? 'echo "[FATAL tini (7)] exec python3 failed" >&2; exit 127'
       : 'echo "bwrap: execvp python3: No such file" >&2; exit 1'

@@ -9,8 +9,8 @@ import { HAS_ENGINE, openRig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
 
 /**
- * To close its output, the first process needs the lock of each `epoll` that watches it. Threads of a second one hold
- * these while they wait for their own memory, which others keep locked. With a second word the app then ends by itself.
+ * Stalls the exit of PID 1, which needs the lock of every epoll instance watching its output to close it. Threads of a
+ * child hold those locks while blocked on a contended mmap lock. With an argument, the app then exits by itself.
  */
 const HOLDS = `
 #include <pthread.h>
@@ -73,15 +73,15 @@ async function start(command: string) {
   return { ending, outcome: async () => (await abortable(ran, deadline(15_000))).outcome }
 }
 
-describe.runIf(canRun)('a container that holds up the end of its first process', () => {
-  it('ends when its task is cancelled', async () => {
+describe.runIf(canRun)('a container that stalls the exit of PID 1', () => {
+  it('is killed when its task is cancelled', async () => {
     const { ending, outcome } = await start('/holds')
     ending.abort()
     expect(await outcome()).toMatchObject({ code: 'CANCELLED' })
   })
 
-  // for an engine it has not ended then, and is held to its limits as before
-  it.skipIf(HAS_ENGINE)('ends with its app', async () => {
+  // An engine considers it still running, and its limits still apply.
+  it.skipIf(HAS_ENGINE)('is killed when its app exits', async () => {
     const { outcome } = await start('/holds briefly')
     expect(await outcome()).toMatchObject({ ok: true })
   })

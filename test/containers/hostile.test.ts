@@ -41,12 +41,12 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     })
   })
 
-  it('a memory bomb is ended by the kernel', async () => {
+  it('a memory bomb is OOM-killed', async () => {
     await fails('x=x; while true; do x="$x$x"; done', 'MEMORY_EXCEEDED', /more than 64 MiB of memory/)
   })
 
-  it('a pipe of which the kernel has ended one program gives no result', async () => {
-    // an older Podman does not tell of it, and the node needs a moment to see it
+  it('an OOM kill inside a pipeline fails the task', async () => {
+    // Older Podman does not report it, and the node needs time to notice.
     const script = '(x=x; while true; do x="$x$x"; done) | wc -l > /results/lines; sleep 1'
     await fails(script, 'MEMORY_EXCEEDED', /more than 64 MiB of memory/)
   })
@@ -57,7 +57,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
       'dd if=/dev/zero of=/cache/user/a bs=1M count=31 2>/dev/null; dd if=/dev/zero of=/tmp/a bs=1M count=31 ' +
         '2>/dev/null; dd if=/dev/zero of=/dev/shm/a bs=1M 2>/dev/null; cat /tmp/a /dev/shm/a > /dev/null; exit 9'
     )
-    // an older Podman tells of the kernel's doing only when it ended the main process
+    // Older Podman reports an OOM kill only for the main process.
     const name = HAS_ENGINE ? (await rig.engine()).info.name : 'docker'
     expect(outcome).toMatchObject({
       ok: false,
@@ -79,13 +79,13 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     )
   })
 
-  it('a file that was cut off at the limit is no result', async () => {
+  it('a file truncated at the size limit fails the task', async () => {
     const limits = { outputBytes: 32 * MIB }
     await fails('head -c 40000000 /dev/zero > /results/a; echo done', 'OUTPUT_EXCEEDED', /32 MiB/, { limits })
   })
 
-  // no other user sees the files that a container of an engine has open
-  it.runIf(root || !HAS_ENGINE)('files that it deletes while they are open count as well', async () => {
+  // Only root can see the open files of an engine's container.
+  it.runIf(root || !HAS_ENGINE)('deleted open files count towards the output limit', async () => {
     await fails(
       'exec 3> /results/a; rm /results/a; dd if=/dev/zero bs=1M count=30 >&3 2> /dev/null; sleep 15',
       'OUTPUT_EXCEEDED',
@@ -93,7 +93,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     )
   })
 
-  // a minute of work, which an engine does not change
+  // Takes a minute and does not depend on the engine.
   it.runIf(FULL)('a million tiny files are stopped while they are made', async () => {
     await fails(
       'i=0; while true; do echo x > /results/$i || exit 5; i=$((i+1)); done',
@@ -117,7 +117,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     expect(outcome.logs.stdout.length).toBe(64 * 1024)
   })
 
-  it('sleeping past the deadline and ignoring SIGTERM help nothing', async () => {
+  it('an app that ignores SIGTERM is killed at the deadline', async () => {
     await fails('trap "" TERM INT HUP; while true; do sleep 1; done', 'TIMEOUT', /longer than 1 s/, {
       limits: { wallMs: 1000 }
     })
@@ -134,11 +134,11 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
       'd=/results; for i in $(seq 600); do d=$d/d; mkdir $d; done; echo x > $d/f',
       /characters, 1024 are allowed/
     ]
-  ])('%s is no result', async (_, script, message) => {
+  ])('rejects %s in the results', async (_, script, message) => {
     await fails(script, 'OUTPUT_INVALID', message)
   })
 
-  it('folders deeper than any path are removed all the same', async () => {
+  it('directories nested beyond PATH_MAX are rejected and removed', async () => {
     await fails(
       'cd /results; for i in $(seq 600); do mkdir dddddddddddddddd && cd dddddddddddddddd || exit 0; done',
       'OUTPUT_INVALID',
@@ -146,7 +146,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     )
   })
 
-  it('what it leaves running has ended before its results are read', async () => {
+  it('background processes are killed before results are read', async () => {
     const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; echo x > /results/x'
     const ofOthers = new Set(shells())
     const running: number[] = []
@@ -156,12 +156,12 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     expect(running).toEqual([0, 0])
   })
 
-  it('killing itself or its init process is its own fault', async () => {
+  it('killing itself or init is an app failure', async () => {
     await fails('(kill -9 $$); exit 4', 'EXIT_NONZERO', /killed|exited/)
     await fails('kill -9 1; kill -15 1; sleep 1; exit 3', 'EXIT_NONZERO', /exited with code 3|143|killed/)
   })
 
-  it('the host and the node are healthy after all of them', async () => {
+  it('leave the host and the node healthy', async () => {
     const { outcome, files } = await rig.run(image, 'echo fine > /results/fine; ls /results | wc -l > /results/count')
     expect(outcome.ok).toBe(true)
     expect(files.get('fine')).toBe('fine\n')
@@ -171,7 +171,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
   })
 })
 
-/** Processes of apps on this machine. */
+/** PIDs of app shells on this host. */
 function shells(): readonly string[] {
   return readdirSync('/proc').filter(pid => {
     try {
@@ -191,7 +191,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
     await rig.close()
   })
 
-  it('one that lies about its digest never reaches the engine', async () => {
+  it('rejects a digest mismatch before it reaches the engine', async () => {
     const honest = makeImage([await busyboxLayer(), await tar([{ name: 'mark', content: 'never loaded before' }])])
     const other = makeImage([await tar([{ name: 'bin/evil', content: 'evil' }])])
     const [layer] = honest.image.layers
@@ -205,7 +205,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
     expect(outcome.ok ? '' : outcome.message).toMatch(/does not match its digest|bytes/)
   })
 
-  it('one whose config lies about its layers never reaches the engine', async () => {
+  it('rejects a diff ID mismatch before it reaches the engine', async () => {
     const lying = makeImage([await busyboxLayer()], { diffIds: [`sha256:${'0'.repeat(64)}`] })
     const { outcome } = await rig.run(lying, 'true')
     expect(outcome).toMatchObject({ ok: false, code: 'IMAGE_UNAVAILABLE' })
@@ -219,7 +219,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
     expect(images).toEqual([])
   })
 
-  it('one that never comes keeps no other task waiting', async () => {
+  it('a stalled transfer blocks no other task', async () => {
     const [silent, honest] = [makeImage([await tar([{ name: 'x', content: 'x' }])]), makeImage([await busyboxLayer()])]
     const stop = new AbortController()
     const never = async (): Promise<never> => {
@@ -237,7 +237,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
     for (const outcome of await Promise.all(waiting)) expect(outcome).toMatchObject({ ok: false, code: 'CANCELLED' })
   })
 
-  it('a small one that unpacks to a huge layer is refused before it is unpacked', async () => {
+  it('rejects a decompression bomb before unpacking', async () => {
     const huge = makeImage([await tar([{ name: 'zeros', content: Buffer.alloc(20 * MIB) }])])
     expect(huge.image.layers[0]?.size).toBeLessThan(MIB)
     const { outcome } = await rig.run(huge, 'true')
@@ -245,7 +245,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
     expect(outcome.ok ? '' : outcome.message).toMatch(/unpacks to more than the 16 MiB/)
   })
 
-  it('runs only where its owner allows it: a name counts with a registry that confirms it, an id by itself', async () => {
+  it('the allowlist matches IDs directly, and names only if the registry confirms them', async () => {
     const layer = await busyboxLayer()
     const fine = makeImage([layer], { reference: 'docker.io/library/fine:1' })
     const other = [layer, await tar([{ name: 'mark', content: 'another image' }])]
@@ -275,7 +275,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
 })
 
 describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', () => {
-  it('cannot read the input or the results of a task, even where the list of processes names their folders', async () => {
+  it('cannot read task input or results, even with their paths from ps', async () => {
     const rig = await openRig()
     const abort = new AbortController()
     const image = makeImage([await busyboxLayer()])
@@ -289,13 +289,13 @@ describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', (
     })
     try {
       await started
-      // other tests rely on this count to show that nothing stays
+      // Validates the counter that other tests use to detect leaks.
       expect(await rig.left()).toBeGreaterThan(0)
       const arguments_ = execFileSync('ps', ['-eo', 'args', '-ww'], { encoding: 'utf8' }).split(/\s+/)
       const folders = arguments_.filter(text => /\/(results|inputs)\//.test(text) && existsSync(text))
       if (!HAS_ENGINE) expect(folders.length).toBeGreaterThan(1)
       for (const folder of folders) {
-        // many accounts of services have the group of nobody
+        // Many service accounts are in nogroup.
         const look = ['--reuid', '1', '--regid', '65534', '--clear-groups', 'ls', folder]
         expect(spawnSync('setpriv', look, { encoding: 'utf8' }).stderr).toContain('Permission denied')
       }
@@ -311,7 +311,7 @@ describe.skipIf(WHY_NOT !== undefined || !root)('a full disk', () => {
   let rig: Rig
   beforeEach(async () => {
     dir = mkdtempSync(join(tmpdir(), 'nightshift-full-'))
-    // more than a node keeps free for itself
+    // Larger than the node's disk reserve.
     execFileSync('truncate', ['-s', '400M', `${dir}/disk.img`])
     execFileSync('mkfs.ext4', ['-q', '-F', '-m', '0', `${dir}/disk.img`])
     execFileSync('mkdir', [`${dir}/disk`])
@@ -324,7 +324,7 @@ describe.skipIf(WHY_NOT !== undefined || !root)('a full disk', () => {
     rmSync(dir, { recursive: true, force: true })
   })
 
-  it("is this machine's fault, not the app's", async () => {
+  it('is a node failure', async () => {
     const image = makeImage([await busyboxLayer()])
     const { outcome } = await rig.run(image, 'dd if=/dev/zero of=/results/a bs=1M count=500 || exit 7', {
       limits: { outputBytes: 512 * MIB }
@@ -332,8 +332,8 @@ describe.skipIf(WHY_NOT !== undefined || !root)('a full disk', () => {
     expect(outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'DISK_FULL' })
   })
 
-  // an engine keeps images elsewhere
-  it.runIf(SLOW && !HAS_ENGINE)('does not come from a small image that unpacks to a large one', async () => {
+  // An engine stores images elsewhere.
+  it.runIf(SLOW && !HAS_ENGINE)('cannot be caused by an image decompression bomb', async () => {
     const image = makeImage([await busyboxLayer(), await tar([{ name: 'zeros', content: Buffer.alloc(250 * MIB) }])])
     const { outcome } = await rig.run(image, 'true')
     expect(outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'DISK_FULL' })

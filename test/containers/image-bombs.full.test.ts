@@ -13,7 +13,7 @@ const MIB = 1024 * 1024
 const WHY_NOT = PrivateEngine.whyNot()
 if (WHY_NOT !== undefined) console.warn(`tests of an engine's disk are skipped: ${WHY_NOT}`)
 
-describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to large ones', () => {
+describe.skipIf(WHY_NOT !== undefined)('image decompression bombs', () => {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-bombs-'))
   const disk = join(dir, 'disk')
   let engine: PrivateEngine
@@ -31,7 +31,7 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     rmSync(dir, { recursive: true, force: true })
   })
 
-  /** Runs an image, and measures the disk for a while after that: an engine does not stop where its client does. */
+  /** Runs an image and keeps sampling free space afterwards, as an engine continues after its client aborts. */
   const run = async (image: TestImage, maxBytes: number): Promise<{ code: string; leastMiB: number }> => {
     const rules = { ...DEFAULT_IMAGE_RULES, maxBytes }
     const rig = await openRig({ socket: engine.socket, scratchDir: join(disk, 'scratch'), rules })
@@ -47,21 +47,21 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     return { code: outcome.ok ? '' : outcome.code, leastMiB }
   }
 
-  it('are refused where they would take the last space of its disk', async () => {
+  it('are rejected if they would exhaust the engine disk', async () => {
     const layer = await tar([{ name: 'zeros', content: Buffer.alloc(480 * MIB) }])
     const { code, leastMiB } = await run(makeImage([layer]), 500 * MIB)
     expect(code).toBe('DISK_FULL')
     expect(leastMiB).toBeGreaterThan(500)
   })
 
-  it('are refused where they name one layer many times', async () => {
+  it('are rejected if they repeat one layer many times', async () => {
     const layer = await tar([{ name: 'zeros', content: Buffer.alloc(10 * MIB) }])
     const { code, leastMiB } = await run(makeImage(Array.from({ length: 12 }, () => layer)), 100 * MIB)
     expect(code).toBe('IMAGE_REFUSED')
     expect(leastMiB).toBeGreaterThan(500)
   })
 
-  it('are refused where they are packed in a way that only the engine knows', async () => {
+  it('are rejected if only the engine supports their compression', async () => {
     const layer = await tar([{ name: 'zeros', content: Buffer.alloc(150 * MIB) }])
     const packed = execFileSync('bzip2', ['-1'], { input: layer })
     const { code, leastMiB } = await run(makeImage([packed], { gzip: false }), 100 * MIB)
@@ -69,19 +69,19 @@ describe.skipIf(WHY_NOT !== undefined)('small images that an engine unpacks to l
     expect(leastMiB).toBeGreaterThan(500)
   })
 
-  it('are refused where their names make folders in folders without end', async () => {
+  it('are rejected if their paths imply too many directories', async () => {
     const names = Array.from({ length: 150 }, (_, i) => `${i}${'/a'.repeat(200)}`)
     const { code } = await run(makeImage([await tar(names.map(name => ({ name, content: '' })))]), 100 * MIB)
     expect(code).toBe('IMAGE_REFUSED')
   })
 
-  it('are refused where their files have holes, which an engine fills', async () => {
+  it('are rejected if they have sparse files, which an engine expands', async () => {
     const { code, leastMiB } = await run(makeImage([await tar([sparseFile(1024 * MIB)])]), 100 * MIB)
     expect(leastMiB).toBeGreaterThan(500)
     expect(code).toBe('IMAGE_UNAVAILABLE')
   })
 
-  it('make room for others also where all their files are empty', async () => {
+  it('are evicted even if all their files are empty', async () => {
     const rules = { ...DEFAULT_IMAGE_RULES, quotaBytes: 20 * MIB }
     const rig = await openRig({ socket: engine.socket, scratchDir: join(disk, 'scratch'), rules })
     for (const folder of ['a', 'b']) {

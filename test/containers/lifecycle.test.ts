@@ -13,7 +13,7 @@ import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 
-describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to', () => {
+describe.skipIf(WHY_NOT !== undefined)('container lifecycle', () => {
   let dir: string
   let image: TestImage
   let rig: Rig
@@ -76,7 +76,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
       await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0, { timeout: 20_000 })
       await doomed.stop('SIGKILL')
       await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
-      // as where the whole machine went down
+      // Simulate a container left by a host crash.
       const Labels = { 'nightshift.node': doomed.peerId, 'nightshift.task': 't-left' }
       const [known] = await engine.api.listImages()
       await engine.api.createContainer({ Image: known?.Id ?? '', Cmd: ['sleep', '600'], Labels })
@@ -109,7 +109,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
     expect(worker.log()).toContain('--containers-of-others')
   })
 
-  it('an executor that closes ends its tasks and removes everything', async () => {
+  it('closing an executor cancels its tasks and removes their containers', async () => {
     const short = await openRig()
     const task = short.run(image, 'sleep 60')
     await vi.waitUntil(async () => (await containersOf(await short.engine(), 'nightshift.task')) > 0, {
@@ -156,7 +156,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
     }
   })
 
-  it('images over the quota go, the least recently used first', async () => {
+  it('evicts the least recently used images over the quota', async () => {
     const layer = await busyboxLayer()
     const marked = await Promise.all(
       ['a', 'b', 'c'].map(async mark =>
@@ -182,7 +182,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
     }
   })
 
-  it('an image somebody removed is brought again', async () => {
+  it('reloads an image that was removed externally', async () => {
     const gone = makeImage([await busyboxLayer(), await tar([{ name: 'mark', content: 'gone' }])])
     expect((await rig.run(gone, 'true')).outcome.ok).toBe(true)
     await (
@@ -194,7 +194,7 @@ describe.skipIf(WHY_NOT !== undefined)('containers and the nodes they belong to'
   })
 })
 
-describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine that goes away', () => {
+describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine outage', () => {
   let dir: string
   let engine: PrivateEngine
   const nodes: StartedNode[] = []
@@ -208,50 +208,47 @@ describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine th
     await rm(dir, { recursive: true, force: true })
   })
 
-  it.runIf(SLOW)(
-    'ends its tasks with that reason, is no longer offered, and is offered again after a self-test',
-    async () => {
-      const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--no-containers'])
-      nodes.push(coordinator)
-      const api = await Api.of(coordinator.dataDir)
-      const worker = await startNode('worker', join(dir, 'worker'), [
-        '--engine',
-        engine.socket,
-        '--peer',
-        coordinator.addresses[0] ?? '',
-        '--allow-process-isolation',
-        '--containers-of-others'
-      ])
-      nodes.push(worker)
-      const platforms = async (): Promise<readonly string[]> =>
-        ((await api.call('GET', '/v1/computing/machines')) as { machines: { platforms: string[] }[] }).machines[0]
-          ?.platforms ?? []
-      await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 20_000 })
+  it.runIf(SLOW)('fails running tasks and withdraws the platform until a self-test passes', async () => {
+    const coordinator = await startNode('coordinator', join(dir, 'coordinator'), ['--no-containers'])
+    nodes.push(coordinator)
+    const api = await Api.of(coordinator.dataDir)
+    const worker = await startNode('worker', join(dir, 'worker'), [
+      '--engine',
+      engine.socket,
+      '--peer',
+      coordinator.addresses[0] ?? '',
+      '--allow-process-isolation',
+      '--containers-of-others'
+    ])
+    nodes.push(worker)
+    const platforms = async (): Promise<readonly string[]> =>
+      ((await api.call('GET', '/v1/computing/machines')) as { machines: { platforms: string[] }[] }).machines[0]
+        ?.platforms ?? []
+    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 20_000 })
 
-      const rig = await openRig({ socket: engine.socket })
-      const image = makeImage([await busyboxLayer()])
-      const results = (): readonly string[] =>
-        readdirSync(join(rig.scratchDir, 'results'), { encoding: 'utf8', recursive: true }).filter(
-          path => basename(path) === 'x'
-        )
-      const task = rig.run(image, 'echo x > /results/x; echo started; sleep 60', {
-        onLog: () => {
-          void engine.kill()
-        }
-      })
-      expect((await task).outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'ENGINE_GONE' })
-      expect(results(), 'the container lives on, so its folder stays').toHaveLength(1)
-      await vi.waitUntil(async () => !(await platforms()).includes('docker'), { timeout: 30_000 })
+    const rig = await openRig({ socket: engine.socket })
+    const image = makeImage([await busyboxLayer()])
+    const results = (): readonly string[] =>
+      readdirSync(join(rig.scratchDir, 'results'), { encoding: 'utf8', recursive: true }).filter(
+        path => basename(path) === 'x'
+      )
+    const task = rig.run(image, 'echo x > /results/x; echo started; sleep 60', {
+      onLog: () => {
+        void engine.kill()
+      }
+    })
+    expect((await task).outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'ENGINE_GONE' })
+    expect(results(), 'the container lives on, so its folder stays').toHaveLength(1)
+    await vi.waitUntil(async () => !(await platforms()).includes('docker'), { timeout: 30_000 })
 
-      await engine.restart()
-      await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 60_000 })
-      await rig.executor.selfTest(deadline(60_000))
-      expect(results()).toEqual([])
-      expect((await rig.run(image, 'true')).outcome.ok).toBe(true)
-      await rig.close()
-      expect(await engine.containers()).toBe(0)
-    }
-  )
+    await engine.restart()
+    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 60_000 })
+    await rig.executor.selfTest(deadline(60_000))
+    expect(results()).toEqual([])
+    expect((await rig.run(image, 'true')).outcome.ok).toBe(true)
+    await rig.close()
+    expect(await engine.containers()).toBe(0)
+  })
 })
 
 async function running(

@@ -5,7 +5,7 @@ import { openRig, WHY_NOT } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
 
-/** Asks for a name that the engine knows itself, so many times in each packet, until no answer comes. */
+/** Queries embedded DNS for a local name, repeated the given number of times per packet, until it stops responding. */
 const ASKS = `
 import socket, sys
 name, together, most = sys.argv[1].encode(), int(sys.argv[2]), int(sys.argv[3])
@@ -23,7 +23,7 @@ except OSError: pass
 print(count)`
 
 it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
-  'a task cannot have its engine look up names without end by putting many into one packet',
+  'a task cannot bypass the DNS rate limit with UDP segmentation offload',
   async ({ skip }) => {
     const rig = await openRig({ egress: true })
     onTestFinished(async () => await rig.close())
@@ -36,7 +36,7 @@ it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
     const inside = async (...words: string[]): Promise<string> =>
       (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
     await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
-    // by its id: an engine passes questions for a name that it made up on to the servers of the machine
+    // Query the container ID, as the engine forwards queries for generated names to the host's DNS servers.
     const answers = async (together: number, most: number): Promise<number> =>
       Number(await inside('python3', '-c', ASKS, Id.slice(0, 12), String(together), String(most)))
     expect(await answers(1, 500)).toBe(500)

@@ -91,7 +91,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     expect(await run(app)).toMatchObject({ state: 'COMPLETED', mark: 'second' })
   })
 
-  it('a digest stays what it is, whatever the tag says now', async () => {
+  it('a digest pins the image when its tag moves', async () => {
     const digest = await open.push(await marked('pinned'), 'team/pinned', 'latest')
     await open.push(await marked('newer'), 'team/pinned', 'latest')
     expect(await run(await push(`${open.host}/team/pinned@${digest}`))).toMatchObject({
@@ -114,7 +114,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     }
   })
 
-  it('what is not there is refused at submission, with the name', async () => {
+  it('rejects a missing image by name at submission', async () => {
     const app = await push(`${open.host}/team/nothing:1`)
     await expect(run(app)).rejects.toThrow(/NS_E_IMAGE.*team\/nothing/)
     await expect(run(await push('not a name'))).rejects.toThrow(/NS_E_IMAGE.*not the name of an image/)
@@ -123,7 +123,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     )
   })
 
-  it('a private image needs its login, which goes nowhere but to the registry', async () => {
+  it('a private image needs credentials, which are sent only to the registry', async () => {
     await closed.push(await marked('private'), 'team/private', '1')
     const name = `${closed.host}/team/private:1`
     await expect(run(await push(name))).rejects.toThrow(/wants a login/)
@@ -139,7 +139,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
       expect(JSON.stringify(await network.api.call('GET', path))).not.toContain(SECRET)
   })
 
-  it('a registry that answers a digest with something else is not believed', async () => {
+  it('rejects a manifest that does not match its digest', async () => {
     const liar = createServer((_, answer) => {
       answer.end(
         JSON.stringify({
@@ -159,7 +159,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
     }
   })
 
-  it('an image goes out as an archive and comes in again the same, under any name', async () => {
+  it('an image survives export and import under another name', async () => {
     await open.push(await marked('archived'), 'team/archived', '1')
     const name = `${open.host}/team/archived:1`
     for await (const line of client(network).postLines<Record<string, unknown>>('/v1/dev/images/pull', { name }))

@@ -11,7 +11,7 @@ const CAN_FENCE =
   SOCKET?.includes('podman') !== true &&
   spawnSync('sh', ['-c', 'ip -V && conntrack --version']).status === 0
 
-/** One behind the other, each with a public address at which it greets. */
+/** A chain of hops, each serving its name on a public address. */
 const HOPS = ['router', 'modem', 'server'].map((name, i) => ({
   name,
   space: `nstest-${name}`,
@@ -61,7 +61,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
     removeHops()
   })
 
-  it('is closed to an app that runs once peers name it, and a server that they name is not', async () => {
+  it('is blocked for running apps once peers report it, unlike a reported server', async () => {
     let named: readonly string[] = []
     const rig = await openRig({ egress: true, seenAt: () => named })
     onTestFinished(rig.close)
@@ -78,7 +78,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
     expect(next.log).toBe('server\n')
   })
 
-  it('is tested although liars keep naming others before it', async () => {
+  it('is probed even if malicious peers keep reporting other addresses first', async () => {
     let lie = 20
     const routers = new RouterAddresses(() => [...Array.from({ length: 4 }, () => `192.88.99.${lie++}`), ROUTER])
     await routers.look()
@@ -86,7 +86,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
     expect(routers.found).toEqual([ROUTER])
   })
 
-  it('is not taken from peers where a firewall refuses in the name of all addresses', async () => {
+  it('is not inferred when a firewall rejects probes to every address', async () => {
     const rule = (change: string): void => ip(`netns exec nstest-router iptables ${change} FORWARD -p udp -j REJECT`)
     rule('-A')
     onTestFinished(() => rule('-D'))

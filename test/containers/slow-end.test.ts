@@ -15,7 +15,7 @@ async function removeLeft(rig: Rig): Promise<void> {
     await api.getContainer(Id).remove({ force: true })
 }
 
-/** Runs a task whose container the engine loses sight of, and can remove only once `end` was called. */
+/** Runs a task whose container cannot be removed until `end` is called. */
 async function lingering() {
   const rig = await openRig({ slots: 1 })
   const image = makeImage([await busyboxLayer()])
@@ -42,48 +42,45 @@ async function lingering() {
   return { rig, image, ran, end }
 }
 
-describe.runIf(WHY_NOT === undefined && HAS_ENGINE)(
-  'a container that takes longer to end than its engine waits',
-  () => {
-    it('keeps its slot, and then goes with its folders', async () => {
-      const { rig, image, ran, end } = await lingering()
-      const start = vi.spyOn(Docker.Container.prototype, 'start')
-      const next = rig.run(image, 'true')
-      await vi.waitFor(async () => expect(await rig.left()).toBe(2), 60_000)
-      expect(start).not.toHaveBeenCalled()
-      end()
-      await ran
-      expect((await next).outcome.ok).toBe(true)
-      expect(await rig.left()).toBe(0)
-      expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
-    })
+describe.runIf(WHY_NOT === undefined && HAS_ENGINE)('a container that outlasts the kill timeout of its engine', () => {
+  it('keeps its slot until it and its directories are removed', async () => {
+    const { rig, image, ran, end } = await lingering()
+    const start = vi.spyOn(Docker.Container.prototype, 'start')
+    const next = rig.run(image, 'true')
+    await vi.waitFor(async () => expect(await rig.left()).toBe(2), 60_000)
+    expect(start).not.toHaveBeenCalled()
+    end()
+    await ran
+    expect((await next).outcome.ok).toBe(true)
+    expect(await rig.left()).toBe(0)
+    expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
+  })
 
-    it('goes with its folders also where its engine has forgotten it', async () => {
-      const { rig, ran, end } = await lingering()
-      end(Object.assign(new Error('no such container'), { statusCode: 404 }))
-      await ran
-      expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
-    })
+  it('has its directories removed if the engine returns 404', async () => {
+    const { rig, ran, end } = await lingering()
+    end(Object.assign(new Error('no such container'), { statusCode: 404 }))
+    await ran
+    expect(readdirSync(join(rig.scratchDir, 'results'))).toEqual([])
+  })
 
-    it('gives no results while it may still change them', async () => {
-      const rig = await openRig({ slots: 1 })
-      onTestFinished(async () => {
-        vi.restoreAllMocks()
-        await removeLeft(rig)
-        await rig.close()
-      })
-      const image = makeImage([await busyboxLayer()])
-      await rig.run(image, 'true')
-      vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValue(refusal)
-      const { outcome } = await rig.run(image, 'echo result > /results/file')
-      expect(outcome).toMatchObject({ ok: false, failureClass: 'node' })
-    })
-
-    it('does not keep its node from stopping', async () => {
-      const { rig } = await lingering()
-      await rig.executor.close()
-      expect(rig.notes.join()).toContain('could not be removed yet')
+  it('gives no results while it may still change them', async () => {
+    const rig = await openRig({ slots: 1 })
+    onTestFinished(async () => {
+      vi.restoreAllMocks()
       await removeLeft(rig)
+      await rig.close()
     })
-  }
-)
+    const image = makeImage([await busyboxLayer()])
+    await rig.run(image, 'true')
+    vi.spyOn(Docker.Container.prototype, 'remove').mockRejectedValue(refusal)
+    const { outcome } = await rig.run(image, 'echo result > /results/file')
+    expect(outcome).toMatchObject({ ok: false, failureClass: 'node' })
+  })
+
+  it('does not keep its node from stopping', async () => {
+    const { rig } = await lingering()
+    await rig.executor.close()
+    expect(rig.notes.join()).toContain('could not be removed yet')
+    await removeLeft(rig)
+  })
+})

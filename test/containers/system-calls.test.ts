@@ -3,7 +3,7 @@ import { openRig, WHY_NOT } from './support/engine.ts'
 import { makeImage } from './support/image.ts'
 import { NO_PYTHON, pythonLayer } from './support/python.ts'
 
-/** Each call has a fault that the kernel would name. Any other answer is that of the filter. */
+/** Each call has an invalid argument with a known errno. Any other result comes from seccomp. */
 const ASKS_ALL = `
 import ctypes, errno, json
 libc = ctypes.CDLL(None, use_errno=True)
@@ -30,7 +30,7 @@ print(json.dumps({
 }))`
 
 it.skipIf(WHY_NOT !== undefined || NO_PYTHON !== undefined)(
-  'the filter of a container stops just the refused cases of a call, also after an engine has translated it',
+  'the seccomp filter, as compiled by the engine, blocks exactly the denied arguments',
   async () => {
     const rig = await openRig()
     try {

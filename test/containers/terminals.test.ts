@@ -5,7 +5,7 @@ import { busyboxLayer, makeImage } from './support/image.ts'
 const OPENS = 'for path in /dev/ptmx /dev/pts/ptmx; do (test -t 0 <> $path) 2> /dev/null && echo $path; done; echo end'
 
 it.skipIf(WHY_NOT !== undefined)(
-  'an app gets no terminal, whose input the kernel would work on outside of all its limits',
+  'an app cannot open a pty, whose input processing would escape its limits',
   async () => {
     const rig = await openRig()
     onTestFinished(rig.close)

@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import { zipArchive } from '../../src/data/engines/archives.ts'
 
-it('keeps little of each file of a zip in memory, as results may have millions', async () => {
+it('uses little memory per zip entry, as results may have millions', async () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const used: number[] = []

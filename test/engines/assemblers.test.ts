@@ -10,7 +10,7 @@ import { assemble, type Files, partition, sourceOf } from './support.ts'
 
 const PROPERTY = { numRuns: 100, seed: 1 }
 
-/** Unzips with Python's own zipfile: another implementation than the one that wrote it. */
+/** Unzips with Python's zipfile, an independent implementation. */
 function unzip(archive: Uint8Array): Record<string, string> {
   const script =
     'import io, json, sys, zipfile; z = zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())); ' +
@@ -31,7 +31,7 @@ describe('passthrough', () => {
 })
 
 describe('zip', () => {
-  it('holds the flat layout, readable by others, equal for equal results', async () => {
+  it('writes a portable, reproducible archive of the flat layout', async () => {
     const chunks: Files[] = [{ 'a.txt': '0'.repeat(5000), 'ü/own': 'o' }, { 'a.txt': '1' }, { empty: '' }]
     const output = await assemble('zip', chunks, { output: 'all.zip' })
     expect(Object.keys(output)).toEqual(['all.zip'])
@@ -40,7 +40,7 @@ describe('zip', () => {
     expect((await assemble('zip', chunks, { compress: false }))['results.zip']!.length).toBeGreaterThan(5000)
   })
 
-  it('takes its files one after the other, and lets go of them when the reader leaves', async () => {
+  it('reads entries lazily and closes the source when the reader stops', async () => {
     let [taken, isOver] = [0, false]
     const files = function* (): Generator<ArchiveEntry> {
       try {
@@ -54,14 +54,14 @@ describe('zip', () => {
     await expect.poll(() => isOver).toBe(true)
   })
 
-  it('is what the files partitioner makes of a batch', async () => {
+  it('is the batch format of the files partitioner', async () => {
     const batches = await partition('files', sourceOf({ a: '1', 'b/c': '2', d: '3' }), { n: 2 })
     expect(batches.map(unzip)).toEqual([{ a: '1', 'b/c': '2' }, { d: '3' }])
   })
 })
 
 describe('tar', () => {
-  it('holds the flat layout, readable by others, equal for equal results', async () => {
+  it('writes a portable, reproducible archive of the flat layout', async () => {
     const chunks: Files[] = [{ 'a.txt': '0'.repeat(5000), 'ü/own': 'o' }, { 'a.txt': '1' }, { empty: '' }]
     const output = await assemble('tar', chunks, { output: 'all.tar.gz' })
     const dir = await folder()
@@ -76,7 +76,7 @@ describe('tar', () => {
 })
 
 describe('images', () => {
-  it('packs no folder of git, and its page finds the pictures in one', async () => {
+  it('renames .git directories and links to the renamed images', async () => {
     const zip = unzip((await assemble('images', [{ '.git/a.png': 'x' }], { output: 'p.zip' }))['p.zip']!)
     expect(Object.keys(zip).sort()).toEqual(['.git.off/a.png', 'index.html'])
     expect(String(zip['index.html'])).toContain('.git.off/a.png')
@@ -87,7 +87,7 @@ describe('images', () => {
     { 'a.png': '2', '"><script>.jpg': '3' }
   ]
 
-  it('takes the pictures, with a page that shows them and nothing else', async () => {
+  it('collects images and writes an HTML-escaped gallery', async () => {
     const output = await assemble('images', chunks, { title: '<b>' })
     expect(Object.keys(output).sort()).toEqual(['"><script>.jpg', 'a_0.png', 'a_1.png', 'index.html'])
     const page = String(output['index.html'])
@@ -96,7 +96,7 @@ describe('images', () => {
     expect(Object.keys(unzip((await assemble('images', chunks, { output: 'p.zip' }))['p.zip']!)).length).toBe(4)
   })
 
-  it('says what there is when there is no picture', async () => {
+  it('lists the result files when none is an image', async () => {
     await expect(assemble('images', [{ 'log.txt': 'x' }])).rejects.toMatchObject({
       message: expect.stringContaining('log.txt')
     })
@@ -131,7 +131,7 @@ describe('concat', () => {
     })
   })
 
-  it('undoes bytes', async () => {
+  it('round-trips with the bytes partitioner', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.uint8Array({ maxLength: 200 }),
@@ -154,7 +154,7 @@ describe('concat', () => {
     )
   })
 
-  it('undoes lines', async () => {
+  it('round-trips with the lines partitioner', async () => {
     const text = fc
       .array(fc.constantFrom('a', 'bc', '\n', '\r\n', '"', ',', 'ü', ''), { maxLength: 40 })
       .map(parts => parts.join(''))
@@ -221,12 +221,12 @@ describe('csv', () => {
     expect(await one(['a,b c\n1,2\n', '\uFEFF"a","b c"\r\n3,4\r\n'])).toBe('a,b c\n1,2\n3,4\r\n')
   })
 
-  it('does not keep the node busy with a header of many quotes and spaces', async () => {
+  it('parses a header of many quotes and spaces quickly', async () => {
     const header = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)},"\n`
     expect(await one([`${header}1\n`, `${header}2\n`])).toBe(`${header}1\n2\n`)
   })
 
-  it('refuses another header, naming chunk and both', async () => {
+  it('rejects a header mismatch, naming the chunk and both columns', async () => {
     await expect(one(['a,b\n', 'a,c\n'])).rejects.toMatchObject({
       code: 'NS_E_ENGINE_FAILED',
       message: expect.stringMatching(/chunk 1.*"c".*"b"/)
@@ -234,7 +234,7 @@ describe('csv', () => {
     await expect(one(['a\tb\n', 'a\tc\n'], { delimiter: '\t' })).rejects.toMatchObject({ code: 'NS_E_ENGINE_FAILED' })
   })
 
-  it('undoes rows', async () => {
+  it('round-trips with the rows partitioner', async () => {
     const plain = fc.constantFrom('', 'x', 'ü 1', "it's", '0.5')
     const quoted = fc
       .array(fc.constantFrom('a', '\n', '\r\n', '""', ',', 'ü', '\t'), { maxLength: 6 })
@@ -285,7 +285,7 @@ it("zip archives open with the system's unzip, when there is one", async context
   expect(await readFile(join(dir, 'd/a.txt'), 'utf8')).toBe('hello')
 })
 
-it('no archive of results makes a repository of the folder in which it is unpacked', async () => {
+it('extracting a result archive cannot create a Git repository', async () => {
   const chunks = [{ '.git/config': 'theirs', 'a/HEAD': '', 'b/HEAD;1': '', 'c/.git. /x': '', 'd/HEAD/HEAD.txt': '' }]
   const names = ['.git.off/config', 'a/HEAD.off', 'b/HEAD.off;1', 'c/.git.off. /x', 'd/HEAD/HEAD.txt']
   expect(Object.keys(unzip((await assemble('zip', chunks))['results.zip']!))).toEqual(names)

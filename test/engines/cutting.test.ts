@@ -24,14 +24,14 @@ const light = Object.entries(example.cases ?? {}).filter(
     !('program' in (builtinEngines.assembler(assembler) ?? {}))
 )
 
-describe('the example that cuts and joins', () => {
-  it.each(light)('is right with %s', async (_name, chosen) => {
+describe('the cutting example', () => {
+  it.each(light)('passes its checks for %s', async (_name, chosen) => {
     expect((await verdictOn(chosen)).checks).toEqual(
       Array.from({ length: chosen.assembler === 'images' ? 3 : 2 }, () => ({ what: expect.any(String), holds: true }))
     )
   })
 
-  it('says so when a result is wrong', async () => {
+  it('detects a wrong result', async () => {
     const [, rows] = light.find(([name]) => name === 'rows') ?? []
     if (rows === undefined) throw new Error('there is no case "rows"')
     const { checks } = await verdictOn({ ...rows, chunks: 4, expected: 'input/sales.csv' })
@@ -39,7 +39,7 @@ describe('the example that cuts and joins', () => {
   })
 })
 
-/** Cuts and joins as a coordinator does, without one. */
+/** Partitions and assembles in process, then checks the result. */
 async function verdictOn(chosen: ExampleCase): Promise<ExampleVerdict> {
   const { dir: app } = example
   const dir = await folder()

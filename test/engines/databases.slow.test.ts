@@ -14,7 +14,7 @@ afterAll(async () => {
 const written = (chunks: readonly Uint8Array[], name: string): Files[] => chunks.map(chunk => ({ [name]: chunk }))
 
 describe('tables', () => {
-  it('have the values of their rows, whatever the folder says that they are in', async () => {
+  it('keep column values that conflict with a Hive partition path', async () => {
     const text = 'id,size\n1,7\n2,8\n'
     const { chunks } = await sandbox.partition('key', { 'size=0/a.csv': text }, { column: 'size', parts: 1 })
     expect(chunks.map(String)).toEqual([text])
@@ -33,7 +33,7 @@ describe('tables', () => {
     expect(sandbox.warnings).toHaveLength(1)
   })
 
-  it('are read once each, also where a name looks like a pattern', async () => {
+  it('are read once each, even if a name looks like a glob', async () => {
     const input = { 'a*.csv': 'n\n1\n', 'a?.csv': 'n\n2\n', 'a[b].csv': 'n\n3\n', 'ab.csv': 'n\n4\n' }
     const { chunks } = await sandbox.partition('key', input, { column: 'n', parts: 1 })
     expect(chunks.map(String)).toEqual(['n\n1\n2\n3\n4\n'])
@@ -61,7 +61,7 @@ describe('tables', () => {
     expect(String(merged)).toBe('k;n\na;11,75\nb;9\n')
   })
 
-  it('are refused where they would be misread, with what to do', async () => {
+  it('are rejected with a remedy if they would be misread', async () => {
     const range = { column: 'day', every: 'month' }
     const dates = 'day,n\n2026-01-31,1\n01/02/2026,2\n'
     await expect(sandbox.partition('range', { 'a.csv': dates }, range)).rejects.toThrow('"01/02/2026"')
@@ -72,13 +72,13 @@ describe('tables', () => {
     })
   })
 
-  it('of JSON Lines keep their lines, and are cut by inner values', async () => {
+  it('in JSON Lines are partitioned by nested fields, with lines unchanged', async () => {
     const lines = ['{"u": {"c": "de"}, "n": 1.0}', '{"u": {"c": "at"}, "n": 12345678901234567890}', '{"u":{"c":"de"}}']
     const { chunks } = await sandbox.partition('key', { 'a.jsonl': lines.join('\n') }, { column: 'u.c' })
     expect(chunks.map(String)).toEqual([`${lines[1]}\n`, `${lines[0]}\n${lines[2]}\n`])
   })
 
-  it('become Parquet and CSV again', async () => {
+  it('round-trip between CSV and Parquet', async () => {
     const results = written([Buffer.from('a,b\n2,x\n'), Buffer.from('b,a\ny,1\n')], 'a.csv')
     const { 'all.parquet': parquet } = await sandbox.assemble('sorted', results, { by: 'a', output: 'all.parquet' })
     const { chunks } = await sandbox.partition('key', { 'a.parquet': parquet! }, { column: 'b' })
@@ -125,7 +125,7 @@ describe('tables', () => {
     ['key', { column: 'x' }, 'a,b\n1,2\n', /no column "x"; there are a, b/],
     ['key', { column: 'a' }, 'a,b\n1,2,3\n', /record 2 of a\.csv has 3 columns/],
     ['range', { column: 'a', every: 'day' }, 'a,b\nsoon,2\n', /"a" is a date: one is "soon"/]
-  ])('say what is wrong: %s %j of %j', async (engine, params, text, message) => {
+  ])('report errors: %s %j of %j', async (engine, params, text, message) => {
     await expect(sandbox.partition(engine, { 'a.csv': text }, params)).rejects.toMatchObject({
       code: 'NS_E_ENGINE_FAILED',
       message: expect.stringMatching(message),
@@ -137,7 +137,7 @@ describe('tables', () => {
 describe('schema', () => {
   const schema = { required: ['n'], properties: { n: { type: 'integer' } } }
 
-  it('joins records that fit, and names the place of one that does not', async () => {
+  it('joins valid records and locates an invalid one', async () => {
     const first = '{"n": 1, "t": "a\u2028b"}\n'
     const results = [{ 'a.jsonl': first }, { 'a.jsonl': '{"n": 2}\n{"n": "x"}\n' }]
     await expect(sandbox.assemble('schema', results, { schema })).rejects.toMatchObject({
@@ -148,14 +148,14 @@ describe('schema', () => {
     expect(JSON.parse(String(output['invalid.jsonl']))).toMatchObject({ line: 2, record: { n: 'x' } })
   })
 
-  it('keeps the numbers of a list over several lines', async () => {
+  it('preserves number literals in a multi-line array', async () => {
     const output = await sandbox.assemble('schema', [{ 'a.json': '[\n {"n": 12345678901234567891,\n "p": 1.10}\n]' }], {
       schema
     })
     expect(String(output['result.jsonl'])).toBe('{"n":12345678901234567891,"p":1.10}\n')
   })
 
-  it('reads the texts of a table as the schema asks', async () => {
+  it('coerces CSV fields to the schema types', async () => {
     const results = [{ 'a.csv': 'n,t\n1,"a, b"\n' }, { 'a.csv': '\n' }, { 'a.csv': '\uFEFFt;N\r\n;2\r\nx;\r\n' }]
     const output = await sandbox.assemble('schema', results, { schema, invalid: 'drop' })
     expect(String(output['result.csv'])).toBe('n,t\n1,"a, b"\n2,\n')

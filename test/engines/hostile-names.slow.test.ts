@@ -5,7 +5,7 @@ import type { Assembler, OutputSink } from '../../src/model/block.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { heapBytes } from '../support/memory.ts'
 
-// These assemblers run in the coordinator's own process, and strangers choose the names of results.
+// These assemblers run in the coordinator process, and untrusted workers choose the result file names.
 
 /** Assembles one chunk whose files all have the same content. */
 async function run(name: string, paths: readonly string[], content: Uint8Array, out: OutputSink): Promise<void> {
@@ -22,7 +22,7 @@ async function run(name: string, paths: readonly string[], content: Uint8Array, 
   await (builtinEngines.assembler(name) as Assembler).assemble(results, out, {}, { signal })
 }
 
-it('logs lists no more files than fit into memory', async () => {
+it('the logs assembler limits the total size of file names', async () => {
   const paths = new Array<string>(45_000).fill('€'.repeat(1000))
   const write: OutputSink['write'] = async (_, data) => {
     for await (const _ of data) break
@@ -30,7 +30,7 @@ it('logs lists no more files than fit into memory', async () => {
   await expect(run('logs', paths, Buffer.from('a'), { write })).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
 })
 
-it('images never has all of its page in memory', async () => {
+it('the images assembler streams its gallery', async () => {
   const paths = Array.from({ length: 100 }, (_, i) => `${"'".repeat(200)}${i}.png`)
   let longest = 0
   const write: OutputSink['write'] = async (_, data) => {
@@ -40,11 +40,11 @@ it('images never has all of its page in memory', async () => {
   expect(longest).toBeLessThan(10_000)
 })
 
-it('code keeps of a name only what is left of it', async () => {
+it('the code assembler retains only normalized paths', async () => {
   const empty = { size: 0, open: async function* () {} }
   const entries = Array.from({ length: 500 }, (_, i) => [
     { ...empty, path: `${'./'.repeat(2000)}€-is-short-now-${i}` },
-    // each entry makes room for more bytes of long names
+    // Each entry raises the byte allowance for long names.
     ...new Array<{ path: string } & typeof empty>(2).fill({ ...empty, path: 'f' })
   ]).flat()
   const archive = await bytesOf(tarArchive(entries, new AbortController().signal))

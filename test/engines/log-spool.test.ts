@@ -19,6 +19,6 @@ it('interleaves plain and compressed logs, and leaves no file', async () => {
   expect(readdirSync(dir)).toEqual([])
 })
 
-it("does not spool into the reserve of the node's disk", async () => {
+it('does not spool into the disk reserve', async () => {
   await expect(cut(new DiskReserve(await folder(), Infinity))).rejects.toMatchObject({ code: 'NS_E_DISK' })
 })

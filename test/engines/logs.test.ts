@@ -37,7 +37,7 @@ const FAMILIES = {
   json: `'{"msg":"MSG","expires":"2027-06-01T12:00:00Z","ts":'X'}'`,
   mongo: `'{"t":{"$date":"'yyyy-MM-dd'T'HH:mm:ssZZ'"},"msg":"MSG"}'`
 }
-/** 30 December, so that the year turns. */
+/** 30 December, so that logs cross a year boundary. */
 const START = Date.UTC(2025, 11, 30, 20) / 1000
 
 const entry = fc.record({
@@ -104,7 +104,7 @@ describe('logs', () => {
     expect(await merged([second, '\n', first], params)).toBe(`${first}\n${second}`)
   })
 
-  it('refuses dates whose order cannot be told', async () => {
+  it('rejects an ambiguous day and month order', async () => {
     await expect(merged(['02/01/2026 10:00:00', '01/02/2026 09:00:00'])).rejects.toMatchObject({
       code: 'NS_E_INPUT_UNREADABLE',
       remedy: expect.stringContaining('%d/%m/%Y')

@@ -6,10 +6,10 @@ import { jsonOrText } from '../../src/sdk/jobs/params.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
 
 const page = readFileSync('docs/engines.md', 'utf8')
-/** of the page that the rows link to */
+/** Sections of the README that the rows link to. */
 const sections = readFileSync('examples/cutting/README.md', 'utf8').split(/^## /m)
 
-/** A row of the two tables: its engines, its parameters, the options of its example, and what runs as it is. */
+/** Rows of both tables: engines, parameters, example options and runnable examples. */
 const rows = [...page.matchAll(/^\|[^|]*\|[^|]*\|([^|]*)\|([^|]*)\| (`--.*?`|_the default_) *\|(.*)\|$/gm)].map(
   ([, engines = '', params = '', example = '', runs = '']) => ({
     engines: namesIn(engines),
@@ -23,14 +23,14 @@ function namesIn(cell: string): string[] {
   return [...cell.matchAll(/`([\w-]+)`/g)].map(([, name = '']) => name)
 }
 
-describe('the page about engines', () => {
+describe('docs/engines.md', () => {
   it('has a row for every engine', () => {
     const named = new Set(rows.flatMap(row => row.engines))
     const all = builtinEngines.list().map(({ name }) => name)
     expect([...named].sort()).toEqual([...new Set(all)].sort())
   })
 
-  it.each(rows)('has an example for $engines that brings its data, and is told where the link leads', async row => {
+  it.each(rows)('links $engines to a documented, self-contained example', async row => {
     const used = new Set<string>()
     for (const [, name = '', section = ''] of row.runs) {
       const { chosen } = await findExample(name)

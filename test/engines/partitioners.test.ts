@@ -6,7 +6,7 @@ import { bypassSource } from '../../src/data/sources/input-files.ts'
 import { type Files, lightPartitioner, partition, sourceOf, texts } from './support.ts'
 
 describe('passthrough', () => {
-  it('hands on every file', async () => {
+  it('emits one chunk per file', async () => {
     expect(await texts('passthrough', sourceOf({ a: 'one', b: '', c: 'three' }))).toEqual(['one', '', 'three'])
     expect(await texts('passthrough', bypassSource())).toEqual([''])
   })
@@ -30,7 +30,7 @@ describe('replicate', () => {
     )
   })
 
-  it('knows the other spelling, but not both or none', async () => {
+  it('requires exactly one of n and num_replicas', async () => {
     expect(await texts('replicate', bypassSource(), { num_replicas: 2 })).toEqual(['', ''])
     await expect(partition('replicate', bypassSource())).rejects.toMatchObject({ code: 'NS_E_PARAMS_INVALID' })
     await expect(partition('replicate', bypassSource(), { n: 1, num_replicas: 1 })).rejects.toMatchObject({
@@ -54,7 +54,7 @@ describe('bytes', () => {
 })
 
 describe('rows and lines', () => {
-  it('make no terabytes of a long header above short rows', async () => {
+  it('rejects size amplification from a long header over short rows', async () => {
     const source = sourceOf({ 'a.csv': `${'h'.repeat(2 ** 20)}\n${'1\n'.repeat(1000)}` }, 2 ** 18)
     const options = { signal: new AbortController().signal }
     const cut = async (): Promise<void> => {
@@ -111,7 +111,7 @@ describe('rows and lines', () => {
     expect(await texts('rows', sourceOf({ 'a.csv': '' }), { count: 1 })).toEqual([])
   })
 
-  it('of a table are lines like others, without a header', async () => {
+  it('lines does not repeat a table header', async () => {
     expect(await texts('lines', sourceOf({ 'a.tsv': '1\ta\n2\tb\n3\tc\n' }), { count: 2 })).toEqual([
       '1\ta\n2\tb\n',
       '3\tc\n'
@@ -139,19 +139,19 @@ describe('rows and lines', () => {
     expect(chunks).toEqual(records.slice(1).map(record => records[0] + record))
   })
 
-  it('does not keep the node busy with a header of many quotes and spaces', async () => {
+  it('parses a header of many quotes and spaces quickly', async () => {
     const table = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)},"\n1\n`
     expect(await texts('rows', sourceOf({ 'a.csv': table }, 65_536))).toEqual([table])
   })
 
-  it('finds what is between the fields, and takes "sep=;" for a part of the header', async () => {
+  it('detects the delimiter and treats "sep=;" as part of the header', async () => {
     const rows = ['name;note\n', 'a;"one\ntwo"\n', 'b;"1,5"\n']
     const repeated = [`${rows[0]}${rows[1]}`, `${rows[0]}${rows[2]}`]
     expect(await texts('rows', sourceOf({ 'a.csv': rows.join('') }), { count: 1 })).toEqual(repeated)
     expect(await texts('rows', sourceOf({ 'a.csv': `sep=;\n${rows.join('')}` }), { count: 1 })).toEqual(
       repeated.map(chunk => `sep=;\n${chunk}`)
     )
-    // one column of decimals with a comma looks like two
+    // A decimal comma looks like a delimiter.
     expect(await texts('rows', sourceOf({ 'a.csv': 'n;x\n1;1,5\n2;2,5\n' }), { count: 1 })).toHaveLength(2)
   })
 
@@ -180,7 +180,7 @@ describe('rows and lines', () => {
     })
   })
 
-  it('refuses a record without end before memory runs out', async () => {
+  it('rejects an unterminated record before memory runs out', async () => {
     let read = 0
     const endless = {
       path: 'a.csv',
@@ -263,7 +263,7 @@ describe('params', () => {
     ])
   })
 
-  it('writes whole numbers beside fractions as fractions, so that an axis has one type', async () => {
+  it('writes integers as floats on an axis that has floats', async () => {
     const grid = { x: [0.5, 1.0, -2], n: [1] }
     expect(await texts('params', bypassSource(), { grid })).toEqual([
       '{"x":0.5,"n":1}',
@@ -272,7 +272,7 @@ describe('params', () => {
     ])
   })
 
-  it('refuses a grid beyond what a job may have, an empty list, and neither or both', async () => {
+  it('rejects an oversized grid, an empty axis, and neither or both of grid and values', async () => {
     const axis = Array.from({ length: 200 }, (_, n) => n)
     for (const params of [
       { grid: { a: axis, b: axis, c: axis } },
@@ -287,7 +287,7 @@ describe('params', () => {
 
 describe('every built-in engine', () => {
   it.each(builtinEngines.list().map(engine => [engine.kind, engine.name, engine] as const))(
-    '%s %s says what it does and what it takes',
+    '%s %s documents its purpose and parameters',
     async (kind, name, engine) => {
       expect(builtinEngines.get(name)).toContain(engine)
       expect(engine.summary.length).toBeGreaterThan(10)

@@ -26,7 +26,7 @@ async function picture(width: number, height: number): Promise<Buffer> {
 
 const pixels = async (file: Uint8Array): Promise<Buffer> => await sharp(file).removeAlpha().raw().toBuffer()
 
-it('pictures are the same again, cut into tiles and joined, whatever their size', async () => {
+it('images of any size round-trip through tiles and mosaic', async () => {
   const side = fc.integer({ min: 1, max: 300 })
   await fc.assert(
     fc.asyncProperty(
@@ -52,7 +52,7 @@ it('pictures are the same again, cut into tiles and joined, whatever their size'
   )
 })
 
-it('a mosaic of enlarged tiles is as much larger', async () => {
+it('a mosaic scales with its tiles', async () => {
   const cut = await sandbox.partition('tiles', { 'a.png': await picture(100, 70) }, { size: 64, overlap: 8 })
   const larger = await Promise.all(
     cut.chunks.map(async chunk => {
@@ -69,14 +69,14 @@ it('a mosaic of enlarged tiles is as much larger', async () => {
   expect(await sharp(output['big.png']).metadata()).toMatchObject({ width: 200, height: 140, format: 'png' })
 })
 
-it('a file that is no picture is named', async () => {
+it('names a file that is not an image', async () => {
   await expect(sandbox.partition('tiles', { 'a.png': 'no' })).rejects.toMatchObject({
     message: expect.stringContaining('a.png cannot be read as a picture'),
     remedy: expect.any(String)
   })
 })
 
-it('a tool that the machine lacks is named before a job starts, with what installs it', async () => {
+it('reports a missing tool and its install command before the job starts', async () => {
   const [engine] = mediaEngines
   await expect(checkProgram({ executors: new Map() }, engine!)).rejects.toMatchObject({
     code: 'NS_E_PLATFORM',
@@ -97,7 +97,7 @@ it('a tool that the machine lacks is named before a job starts, with what instal
   }
 })
 
-it('an engine without a sandbox gets its own package, whatever a package.json above the cache says', async () => {
+it('an unsandboxed engine ignores a package.json above the cache', async () => {
   const shared = await folder({
     'package.json': { name: 'sharp', exports: './theirs.mjs' },
     'theirs.mjs': 'export default 0; throw new Error("theirs ran")'

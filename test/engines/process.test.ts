@@ -28,8 +28,8 @@ const LIMITS: ProcessLimits = {
 
 const TABLE = `name,n\n${Array.from({ length: 100_000 }, (_, i) => `row ${i},${i}\n`).join('')}`
 
-describe('an engine in a process of its own', () => {
-  it('cuts as it does in place', async () => {
+describe('an engine subprocess', () => {
+  it('partitions as it does in process', async () => {
     const engine = lightPartitioner('rows')
     const params = await validateParams(engine, { count: 40_000 })
     const cut = async (run: typeof engine.partition): Promise<unknown> => {
@@ -42,14 +42,14 @@ describe('an engine in a process of its own', () => {
     expect(running).toBe(0)
   })
 
-  it.each(['csv', 'zip'])('joins with %s as it does in place', async name => {
+  it.each(['csv', 'zip'])('assembles with %s as it does in process', async name => {
     const chunks: Files[] = [{ 'a.csv': TABLE }, {}, { 'a.csv': 'name,n\nlast,1\n' }]
     const text = async (limits?: ProcessLimits): Promise<unknown> =>
       Object.entries(await assemble(name, chunks, {}, limits)).map(([path, bytes]) => [path, bytes.toString('latin1')])
     expect(await text(LIMITS)).toEqual(await text())
   })
 
-  it.runIf(process.platform === 'linux')('runs when the folder is gone in which its node was started', async () => {
+  it.runIf(process.platform === 'linux')('runs after the working directory of the node is deleted', async () => {
     const [before, gone] = [process.cwd(), mkdtempSync(join(tmpdir(), 'nightshift-test-'))]
     process.chdir(gone)
     onTestFinished(() => process.chdir(before))
@@ -58,7 +58,7 @@ describe('an engine in a process of its own', () => {
     expect(await partition('rows', [slow], { count: 65_536 }, 2, LIMITS)).toHaveLength(2)
   })
 
-  it('fails with its own reason, or with that of its input', async () => {
+  it('propagates engine and input errors', async () => {
     const differing = [{ 'a.csv': 'a\n1\n' }, { 'a.csv': 'b\n2\n' }]
     const { code, message, remedy } = (await assemble('csv', differing).catch(
       (error: unknown) => error
@@ -71,14 +71,14 @@ describe('an engine in a process of its own', () => {
   it.each([
     ['takes too much memory', { memoryMiB: 100 }, 'needed more than 100 MiB of memory'],
     ['computes for too long without a break', { silentMs: 0 }, 'did not get on for 0 s']
-  ])('is ended when it %s', async (_, limit, text) => {
+  ])('is killed when it %s', async (_, limit, text) => {
     const heavy = `[${'{},'.repeat(900_000)}{}],`
     const source = sourceOf({ 'a.json': `[${heavy.repeat(10)}1]` }, 65_536)
     const count = partition('extract', source, {}, Infinity, { ...LIMITS, ...limit }).then(({ length }) => length)
     await expect(count).rejects.toThrow(`the engine extract ${text}`)
   })
 
-  it('ends with its job, and with a reader that has enough', async () => {
+  it('exits when the job is aborted or the reader stops', async () => {
     const job = new AbortController()
     const endless = fileOf(() => Promise.resolve(Buffer.from('a,b\n'.repeat(1000))))
     const engine = lightPartitioner('rows')
@@ -91,7 +91,7 @@ describe('an engine in a process of its own', () => {
     expect(running).toBe(0)
   })
 
-  it.runIf(process.platform === 'linux')('ends when its node is killed, though it hears nothing', async () => {
+  it.runIf(process.platform === 'linux')('exits without notification when its node is killed', async () => {
     const node = spawn('sh', ['-c', `"$0" "$1" $$ 1e9 1e9 & echo $!; wait`, process.execPath, PROGRAM])
     onTestFinished(() => void node.kill('SIGKILL'))
     const pid = Number(String(await once(node.stdout, 'data')))
@@ -105,7 +105,7 @@ describe('an engine in a process of its own', () => {
 
 const PROGRAM = builtProgram('engines/process/main.js')
 
-/** A file without an end, made of what this gives. */
+/** An infinite file that repeats `piece`. */
 function fileOf(piece: () => Promise<Uint8Array>): SourceFile {
   return {
     path: 'a.csv',

@@ -3,7 +3,7 @@ import Papa from 'papaparse'
 import { describe, expect, it } from 'vitest'
 import { lineBlocks, tableBlocks } from '../../src/data/engines/input/records.ts'
 
-/** Where a parser of every field ends the records of a text whose characters are bytes. */
+/** Record boundaries of Latin-1 text according to Papa Parse. */
 function parsedEnds(text: string, delimiter: string): number[] {
   const ends: number[] = []
   const parser = new Papa.Parser({ delimiter, newline: '\n', step: ({ meta }) => ends.push(meta.cursor) })
@@ -25,8 +25,8 @@ async function foundEnds(text: string, delimiter: string, piece: number): Promis
   return found
 }
 
-describe('the ends of records in a table', () => {
-  it('are where a parser of all fields finds them, however the text is quoted and wherever it is cut', async () => {
+describe('CSV record boundaries', () => {
+  it('match a full parser for any quoting and read size', async () => {
     const character = fc.constantFrom('"', '"', '"', ',', ';', '\t', '\n', '\r\n', ' ', 'a', 'é')
     const text = fc.array(character, { maxLength: 40 }).map(characters => characters.join(''))
     await fc.assert(
@@ -50,7 +50,7 @@ describe('the ends of records in a table', () => {
   })
 })
 
-it.each([1000, 100_000])('does not gather the %i empty lines behind a long one, as each takes memory', async count => {
+it.each([1000, 100_000])('does not buffer %i empty lines after a long one', async count => {
   const bytes = Buffer.from('a'.repeat(65_536) + '\n'.repeat(count))
   const pieces = async function* () {
     for (let at = 0; at < bytes.length; at += 256) yield bytes.subarray(at, at + 256)

@@ -8,16 +8,16 @@ import type { Executor, InputFile } from '../../src/model/task.ts'
 import { bytesOf } from '../support/bytes.ts'
 import type { Files } from './support.ts'
 
-/** What a partitioner made of an input, for an assembler to join again. */
+/** Partitioner output, for an assembler to join. */
 export interface Cut {
   readonly source: Files
   readonly chunks: readonly Buffer[]
   readonly notes: unknown
 }
 
-/** Runs the engines that are programs in a coordinator's sandbox, without the coordinator. */
+/** Runs program engines in a sandbox, without a coordinator. */
 export class Sandbox {
-  /** of the last run */
+  /** Warnings of the last run. */
   warnings: string[] = []
   readonly #executors: ReadonlyMap<string, Executor>
 

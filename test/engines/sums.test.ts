@@ -14,7 +14,7 @@ describe('sum', () => {
     )
   })
 
-  it('says what cannot be added, and where', async () => {
+  it('reports the location of values that cannot be added', async () => {
     await expect(
       assemble('sum', [{ 'a.json': '{"n": {"unit": "m"}}' }, { 'a.json': '{"n": {"unit": "km"}}' }])
     ).rejects.toMatchObject({
@@ -35,12 +35,12 @@ describe('sum', () => {
     await expect(assemble('sum', [{ 'a.json': text }])).rejects.toMatchObject({ code: 'NS_E_ENGINE_FAILED', message })
   })
 
-  it('takes marks within texts for text', async () => {
+  it('ignores JSON punctuation inside strings', async () => {
     const text = JSON.stringify({ a: ['\\"[{,:'.repeat(700_000)] })
     expect(Object.keys(await assemble('sum', [{ 'a.json': text }]))).toEqual(['total.json'])
   })
 
-  it('writes a total in pieces, as lists within lists take a hundred times their length', () => {
+  it('streams the total, as indentation can expand nested arrays a hundredfold', () => {
     const value = { a: [], b: {}, '1': [{ 'ж"': [null, true, -0.5, 'x\n'] }, [[]]], __proto__: 0, d: Infinity }
     expect(Buffer.concat([...jsonPieces(value)]).toString()).toBe(`${JSON.stringify(value, undefined, 2)}\n`)
     const deep = JSON.parse(`${'['.repeat(99)}${'1,'.repeat(10_000)}1${']'.repeat(99)}`) as unknown
@@ -49,7 +49,7 @@ describe('sum', () => {
     expect(Math.max(...sizes)).toBeLessThan(100_000)
   })
 
-  it('takes no room for all numbers below a name, and writes numbers in order', async () => {
+  it('allocates no dense arrays for integer keys, and sorts them', async () => {
     const deep = `${'{"1023":'.repeat(90)}0${'}'.repeat(90)}`
     const text = `{${Array.from({ length: 300 }, (_, i) => `"k${i}":${deep}`).join()}}`
     const before = process.memoryUsage().heapUsed

@@ -8,7 +8,7 @@ import { bytesOf } from '../support/bytes.ts'
 
 export type Files = Readonly<Record<string, Uint8Array | string>>
 
-/** Input files that hand out their bytes in pieces of a size. */
+/** Input files that are read `piece` bytes at a time. */
 export function sourceOf(files: Files, piece = 7): SourceFile[] {
   return Object.entries(files).map(([path, content]) => {
     const all = Buffer.from(content as string)
@@ -37,7 +37,7 @@ export function lightPartitioner(name: string): Partitioner {
   return engine
 }
 
-/** The chunks a built-in partitioner makes, the first `most` of them, its parameters validated as in a job. */
+/** Validates the parameters, runs a built-in partitioner and returns up to `most` chunks. */
 export async function partition(
   name: string,
   source: readonly SourceFile[],
@@ -66,7 +66,7 @@ export async function texts(
   return (await partition(name, source, params)).map(String)
 }
 
-/** What a built-in assembler makes of the result files of each chunk. */
+/** Runs a built-in assembler on per-chunk result files. */
 export async function assemble(
   name: string,
   chunks: readonly Files[],
@@ -80,7 +80,7 @@ export async function assemble(
     chunk,
     files: Object.entries(files).map(([path, content]) => refOf(path, content, contents))
   }))
-  // without a prototype every name is a plain field
+  // A null prototype allows any file name as a key.
   const output = Object.create(null) as Record<string, Buffer>
   const out: OutputSink = {
     async write(path, data) {

@@ -20,7 +20,7 @@ async function firstOf<T>(items: AsyncIterable<T>): Promise<readonly T[]> {
 describe('extract', () => {
   const value = fc.jsonValue({ maxDepth: 3 })
 
-  it('gives the elements of any list, and the members of any object, wherever the bytes are cut', async () => {
+  it('emits array elements and object members for any read size', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.oneof(fc.array(value), fc.dictionary(fc.string(), value)),
@@ -52,7 +52,7 @@ describe('extract', () => {
     ['[1 2]', /not JSON/],
     ['[tru]', /not JSON/],
     ['{"item": [1], "n": 2}', /no list or object at "\/items"; beside it there are item, n/]
-  ])('says what is wrong with %s', async (text, message) => {
+  ])('reports the error in %s', async (text, message) => {
     const params = text.startsWith('{') ? { path: '/items' } : {}
     await expect(partition('extract', sourceOf({ 'a.json': text }), params)).rejects.toMatchObject({
       code: 'NS_E_INPUT_UNREADABLE',
@@ -61,7 +61,7 @@ describe('extract', () => {
     })
   })
 
-  it('refuses a value that would keep the node busy for seconds', async () => {
+  it('rejects a value with too many objects and arrays', async () => {
     const text = `[${'['.repeat(2e6)}${']'.repeat(2e6)}]`
     await expect(partition('extract', sourceOf({ 'a.json': text }, 2 ** 18))).rejects.toMatchObject({
       code: 'NS_E_INPUT_UNREADABLE',
@@ -69,7 +69,7 @@ describe('extract', () => {
     })
   })
 
-  it('refuses very long names, which the parser compares with each other', async () => {
+  it('rejects very long keys, which are slow to compare', async () => {
     const long = 'a'.repeat(20_000)
     expect(await texts('extract', sourceOf({ 'a.json': `[{"a":"${long}","b":1}]` }, 4096))).toHaveLength(1)
     await expect(texts('extract', sourceOf({ 'a.json': `[{"${long}":1}]` }, 4096))).rejects.toThrow(
@@ -77,7 +77,7 @@ describe('extract', () => {
     )
   })
 
-  it('refuses a value without end before memory runs out', async () => {
+  it('rejects an unterminated value before memory runs out', async () => {
     let read = 0
     const endless = {
       path: 'a.json',
@@ -117,7 +117,7 @@ describe('time and logs', () => {
     ])
   })
 
-  it('goes on to the next year where a log has none', async () => {
+  it('infers a year rollover in logs without years', async () => {
     const log = 'Dec 31 23:59:59 host a\nJan  1 00:00:00 host b\n'
     expect(await texts('time', sourceOf({ log }), { every: '1d' })).toEqual([
       'Dec 31 23:59:59 host a\n',
@@ -134,7 +134,7 @@ describe('time and logs', () => {
 
   const entry = (time: number, text: string): string => `${new Date(time * 1000).toISOString()} ${text}\n`
 
-  it('give the log again that was cut by time', async () => {
+  it('round-trip a log', async () => {
     const log = fc
       .array(fc.tuple(fc.integer({ min: 0, max: 3000 }), fc.stringMatching(/^[a-zü ]{0,9}(\n \w)?$/)), { minLength: 1 })
       .map(lines => [...lines].sort(([a], [b]) => a - b).map(([time, text]) => entry(time, text)))
@@ -168,7 +168,7 @@ describe('time and logs', () => {
     )
   })
 
-  it('merge no logs whose long lines would fill the memory together', async () => {
+  it('reject logs whose long lines together exceed the memory limit', async () => {
     const log = Buffer.from(entry(1, 'a') + entry(2, ' '.repeat(15 * 1024 * 1024)))
     const files = Object.fromEntries(Array.from({ length: 18 }, (_, i) => [`${i}.log`, log]))
     await expect(assemble('logs', [files]).then(Object.keys)).rejects.toThrow('very long lines')
@@ -205,7 +205,7 @@ describe('document', () => {
     expect(await texts('document', sourceOf({ 'a.md': parts.join('') }), { level: 1 })).toHaveLength(2)
   })
 
-  it('never cuts a word, and gives every byte again', async () => {
+  it('never splits a word and preserves every byte', async () => {
     const text = fc.array(fc.constantFrom(...MARKDOWN_PIECES), { maxLength: 60 }).map(parts => parts.join(''))
     await fc.assert(
       fc.asyncProperty(
@@ -229,7 +229,7 @@ describe('document', () => {
     expect(await texts('document', sourceOf({ 'a.md': sections.join('') }, 1000))).toEqual(sections)
   })
 
-  it('cuts behind sentences and words, also where no blanks are', async () => {
+  it('splits at sentence and word boundaries, even without spaces', async () => {
     const text = 'First sentence here. Second one follows. Third.'
     expect(await texts('document', sourceOf({ a: text }), { size: 30 })).toEqual([
       'First sentence here. ',
@@ -239,29 +239,29 @@ describe('document', () => {
     expect(chinese.slice(0, -1).every(part => part.endsWith('。'))).toBe(true)
   })
 
-  it.each(['>', '`', '* a\n ', '[a]:\n'])('does not keep the node busy with %j repeated', async text => {
+  it.each(['>', '`', '* a\n ', '[a]:\n'])('handles repeated %j quickly', async text => {
     const source = text.repeat(100_000 / text.length)
     expect((await texts('document', sourceOf({ 'a.md': source }, 65_536), { size: 1000 })).join('')).toBe(source)
   })
 
-  it('does not keep the node busy with a tag whose bytes may be spaces or letters', async () => {
+  it('avoids ReDoS on a tag with non-breaking spaces', async () => {
     const tag = Buffer.from(`<a${' a=b\xa0\xa0c'.repeat(32)}"\n`, 'latin1')
     expect(await partition('document', sourceOf({ 'a.md': tag }))).toEqual([tag])
   })
 
-  it('does not keep the node busy with quotes within quotes', async () => {
+  it('handles deeply nested block quotes quickly', async () => {
     const text = `${'>'.repeat(99)}x\n${'a\n'.repeat(100_000)}`
     expect(await texts('document', sourceOf({ 'a.md': text }, 65_536))).toEqual([text])
   })
 
-  it('does not keep the node busy with bytes that begin no character', async () => {
+  it('handles a run of UTF-8 continuation bytes quickly', async () => {
     const text = Buffer.concat([Buffer.alloc(130_000, 0x80), Buffer.alloc(5000, 'a')])
     expect(
       Buffer.concat(await partition('document', sourceOf({ a: text }, 65_536), { size: 131_000 })).equals(text)
     ).toBe(true)
   })
 
-  it('reads no more of Markdown than its next parts, however its lines end', async () => {
+  it('bounds Markdown read-ahead for any line ending', async () => {
     const first = async (line: string): Promise<unknown> => {
       const open = async function* (): AsyncIterable<Uint8Array> {
         yield Buffer.from('a\n')
@@ -274,13 +274,13 @@ describe('document', () => {
     await expect(first('b')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
   })
 
-  it('does not keep the node busy with cells that tables leave out', async () => {
+  it('limits implicit table cells', async () => {
     const table = `${'a|'.repeat(256)}\n${'-|'.repeat(256)}\n${'a\n'.repeat(256)}\n`
     expect(await texts('document', sourceOf({ 'a.md': table }))).toEqual([table])
     await expect(partition('document', sourceOf({ 'a.md': table.repeat(20) }, 65_536))).rejects.toThrow('cells')
   })
 
-  it('hands on a section while it reads it, as one without an end would fill the memory', async () => {
+  it('streams a section instead of buffering it', async () => {
     const open = async function* (): AsyncIterable<Uint8Array> {
       for (let i = 0; i < 2; i++) yield Buffer.alloc(64 * 1024, `${'a'.repeat(62)}\n\n`)
       throw new Error('all of it is in memory')
@@ -308,7 +308,7 @@ describe('code', () => {
     '.git/config': 'e'
   }
 
-  it('gives the tree again, by module and by file', async () => {
+  it('round-trips a tree by module and by file', async () => {
     const kept = { 'readme.md': 'r', 'core/a.py': 'a', 'core/sub/b.py': 'b', 'web/c.js': 'c' }
     for (const [params, count] of [
       [{}, 3],
@@ -326,7 +326,7 @@ describe('code', () => {
     expect(await partition('code', sourceOf(tree), { include: ['**/*.py'], by: 'file' })).toHaveLength(2)
   })
 
-  it('is not stopped by a pattern that a regular expression would take years for', async () => {
+  it('matches globs without catastrophic backtracking', async () => {
     const source = sourceOf({ ['a'.repeat(250)]: '' })
     expect(await partition('code', source, { include: [`${'*a'.repeat(60)}*b`] })).toEqual([])
   })

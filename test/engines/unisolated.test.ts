@@ -4,9 +4,9 @@ import { expect, it, onTestFinished } from 'vitest'
 import { folder } from '../support/folder.ts'
 import { Sandbox } from './sandboxed.ts'
 
-// Nobody is asked before a built-in engine runs, and its parameters may be those of a stranger's template.
+// Built-in engines run without approval, and their parameters may come from an untrusted template.
 
-it('no name of an output leads out of its folder where nothing isolates the engine', async () => {
+it('rejects path traversal in the output name of an unsandboxed engine', async () => {
   const file = join(await folder(), 'profile')
   await writeFile(file, 'mine')
   const sandbox = await Sandbox.open({ isolation: 'process' })

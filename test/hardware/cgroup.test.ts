@@ -20,7 +20,7 @@ const V2 = '30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,
 const v1 = (controllers: string, root = '/'): string =>
   `31 23 0:27 ${root} /sys/fs/cgroup/${controllers} ro,relatime - cgroup cgroup rw,${controllers}\n`
 
-/** A machine whose /proc and /sys say this. */
+/** Creates a fake root with these /proc and /sys files. */
 async function machine(mountinfo: string, own: string, files: Readonly<Record<string, string>>): Promise<string> {
   return await folder({
     'proc/self/mountinfo': `22 1 8:1 / / rw - ext4 /dev/sda1 rw\n${mountinfo}`,
@@ -30,7 +30,7 @@ async function machine(mountinfo: string, own: string, files: Readonly<Record<st
 }
 
 describe('the limits of a cgroup', () => {
-  it('are read inside a container of version 2, which sees its own cgroup as the root', async () => {
+  it('are read in a v2 container, which sees its cgroup as the root', async () => {
     const root = await machine(V2, '0::/\n', {
       'cpu.max': '200000 100000\n',
       'memory.max': `${4 * GIB}\n`,
@@ -41,7 +41,7 @@ describe('the limits of a cgroup', () => {
     expect(coresWithin(await cgroupLimits(root), 64)).toBe(2)
   })
 
-  it('are the least on the way up in version 2, wherever they were set', async () => {
+  it('are the minimum over all ancestors in v2', async () => {
     const root = await machine(V2, '0::/user.slice/night.service/worker\n', {
       'user.slice/cpu.max': '150000 100000',
       'user.slice/night.service/cpu.max': 'max 100000',
@@ -55,7 +55,7 @@ describe('the limits of a cgroup', () => {
     expect(coresWithin(await cgroupLimits(root), 8)).toBe(1.5)
   })
 
-  it('are read in a container of version 1, whose path is that of the host', async () => {
+  it('are read in a v1 container, which sees the host path', async () => {
     const mounts = ['cpu,cpuacct', 'memory', 'cpuset'].map(name => v1(name, '/docker/abc')).join('')
     const root = await machine(mounts, '4:memory:/docker/abc\n3:cpuset:/docker/abc\n2:cpu,cpuacct:/docker/abc\n', {
       'cpu,cpuacct/cpu.cfs_quota_us': '50000',
@@ -67,7 +67,7 @@ describe('the limits of a cgroup', () => {
     expect(coresWithin(await cgroupLimits(root), 64)).toBe(0.5)
   })
 
-  it('are read where both versions are mounted, and of a container that does not see where it is', async () => {
+  it('are read in a hybrid hierarchy, and for a path outside the namespace', async () => {
     const mounts = V2.replace('/sys/fs/cgroup', '/sys/fs/cgroup/unified') + v1('cpu') + v1('memory')
     const files = {
       'cpu/cpu.cfs_quota_us': '300000',
@@ -82,7 +82,7 @@ describe('the limits of a cgroup', () => {
     expect((await cgroupLimits(await machine(mounts, '1:cpu:/../..\n', files))).quotaCores).toBe(3)
   })
 
-  it('are none without a cgroup, and none where files say nothing that can be read', async () => {
+  it('are infinite if files are missing or malformed', async () => {
     expect(await cgroupLimits('/no/such/root')).toEqual(NONE)
     expect(
       await cgroupLimits(
@@ -92,7 +92,7 @@ describe('the limits of a cgroup', () => {
   })
 })
 
-describe('a process that may not have the whole machine', () => {
+describe('a CPU-restricted process', () => {
   const cgroup = `/sys/fs/cgroup/cpu/nightshift-test-${process.pid}`
   afterEach(async () => {
     await rmdir(cgroup).catch(() => undefined)
@@ -111,7 +111,7 @@ describe('a process that may not have the whole machine', () => {
     return JSON.parse((await run(program, args)).stdout) as Hardware
   }
 
-  it.skipIf(!existsSync('/usr/bin/taskset'))('has the cores the scheduler gives it', async () => {
+  it.skipIf(!existsSync('/usr/bin/taskset'))('reports the cores in its affinity mask', async () => {
     expect((await readIn(['taskset', '-c', '0'])).cores).toBe(1)
     expect((await readIn([])).cores).toBeGreaterThanOrEqual(Math.min(1, os.availableParallelism()))
   })

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { readHardware } from '../../src/runtime/hardware/hardware.ts'
 
 describe('readHardware', () => {
-  it('reads figures that fit this machine', async () => {
+  it('reports plausible values for this machine', async () => {
     const hardware = await readHardware(os.tmpdir())
     expect(hardware.cores).toBeGreaterThan(0)
     expect(hardware.cores).toBeLessThanOrEqual(os.cpus().length)
@@ -18,7 +18,7 @@ describe('readHardware', () => {
     expect(JSON.stringify(hardware)).not.toContain(os.hostname())
   })
 
-  it('answers in time with what Node knows when the probes are too slow', async () => {
+  it('falls back to Node APIs when probes time out', async () => {
     const hardware = await readHardware('/', 0)
     expect(hardware.cores).toBeGreaterThanOrEqual(1)
     expect(hardware.memoryMiB).toBeGreaterThan(0)

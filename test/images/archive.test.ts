@@ -57,7 +57,7 @@ describe('archives of images', () => {
     }
   ]
 
-  it('takes what docker save wrote, also with layers that are links', async () => {
+  it('reads docker save output, including symlinked layers', async () => {
     expect(await read(saved())).toEqual({
       config: image.image.config,
       layers: image.image.layers,
@@ -70,13 +70,13 @@ describe('archives of images', () => {
     expect((await read(linked)).layers).toEqual(image.image.layers)
   })
 
-  it('tidies no name of its manifest that no file can have, which could take an hour', async () => {
+  it('does not normalize oversized manifest paths, which could take an hour', async () => {
     const around = `${'a'.repeat(5000)}/../`
     for (const more of [{ config: `${around}config.json` }, { layers: [`${around}layer0/layer.tar`] }])
       await expect(read(saved(more))).rejects.toThrow(/does not hold it/)
   })
 
-  it('does not read a config into memory that is as large as a layer', async () => {
+  it('rejects an oversized config without reading it', async () => {
     const opened: string[] = []
     const watched = new Proxy(blobs, {
       get: (all, name) =>
@@ -96,7 +96,7 @@ describe('archives of images', () => {
     expect(opened).toEqual([])
   })
 
-  it('takes an OCI layout, also with an index of several architectures', async () => {
+  it('reads an OCI layout with a multi-architecture index', async () => {
     const manifest = JSON.stringify({
       schemaVersion: 2,
       config: { digest: `sha256:${image.image.config.sha256}`, size: image.image.config.size },
@@ -122,7 +122,7 @@ describe('archives of images', () => {
     await expect(read(entries, { ...OPTIONS, architecture: 's390x' })).rejects.toThrow(/no image for linux\/s390x/)
   })
 
-  it('writes what it takes again', async () => {
+  it('reads back an archive that it wrote', async () => {
     await read(saved())
     const full: Image = image.image
     const { stream } = packArchive(full, 'app:1', {
@@ -187,7 +187,7 @@ describe('archives of images', () => {
     expect(await blobs.has(createHash('sha256').update(marker).digest('hex'))).toBe(false)
   })
 
-  it('refuses what unpacks to more than is allowed, before it is unpacked', async () => {
+  it('rejects a decompression bomb', async () => {
     const bomb = await tar([{ name: 'zeros', content: Buffer.alloc(32 * MIB) }])
     const huge = makeImage([bomb])
     expect(gzipSync(bomb).byteLength).toBeLessThan(MIB)

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { ImageTree } from '../../src/runtime/images/image-tree.ts'
 import { contentFile, type LayerEntry, unpackLayer } from '../../src/runtime/images/unpack-layer.ts'
 
-test('a layer cannot keep its worker busy with links that take many steps', async () => {
+test('limits the total symlink resolution steps of a layer', async () => {
   const steps = 'd/../'.repeat(800)
   const links = Array.from({ length: 39 }, (_, n): LayerEntry => {
     return { kind: 'link', path: `l${n}`, to: `${steps}l${n + 1}` }
@@ -18,7 +18,7 @@ test('a layer cannot keep its worker busy with links that take many steps', asyn
   await expect(new ImageTree().apply({ entries, bytes: 0 }, '')).rejects.toThrow(/too many steps/)
 })
 
-test('an image cannot fill the disk with a file that has more names than the disk allows', async () => {
+test('copies a file only once when it exceeds the hard link limit', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-images-'))
   onTestFinished(() => {
     rmSync(dir, { recursive: true, force: true })
@@ -26,7 +26,7 @@ test('an image cannot fill the disk with a file that has more names than the dis
   const large = contentFile(dir, 0)
   mkdirSync(dirname(large), { recursive: true })
   writeFileSync(large, 'large')
-  // as many as ext4 allows
+  // The ext4 hard link limit.
   for (let n = 1; n < 65_000; n++) linkSync(large, join(dirname(large), `name-${n}`))
   const names = Array.from({ length: 200 }, (_, n) => ({ kind: 'same', path: `${n}`, as: 'large' }) as const)
   const tree = new ImageTree()
@@ -37,12 +37,12 @@ test('an image cannot fill the disk with a file that has more names than the dis
   expect(new Set(readdirSync(root).map(name => statSync(join(root, name)).ino)).size).toBe(1)
 })
 
-test('a layer cannot fill the memory with names that take much more room where they are kept', async () => {
+test('limits names by their JSON-escaped size', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-images-'))
   onTestFinished(() => {
     rmSync(dir, { recursive: true, force: true })
   })
-  // longer ones are refused before they are read
+  // Longer names are rejected before they are read.
   const long = Array.from({ length: 3 }, () => '\u0001'.repeat(250)).join('/')
   const tar = pack()
   for (let n = 0; n < 32_000; n++) tar.entry({ name: `${long}/${n}/`, type: 'directory' })

@@ -8,7 +8,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { readAll, RegistryClient } from '../../src/runtime/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
 
-/** The address is one for documents: nothing has it. */
+/** Uses an address reserved for documentation (RFC 5737). */
 const IMAGE = { registry: '203.0.113.1', repository: 'app', tag: '1' }
 
 describe('a hostile registry', () => {
@@ -36,7 +36,7 @@ describe('a hostile registry', () => {
     'blob:https://203.0.113.1/x',
     'data:,{}',
     'https://['
-  ])('cannot make this machine ask %s', async location => {
+  ])('cannot redirect to %s (SSRF)', async location => {
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL | string) => {
       asked.push(String(url))
@@ -47,7 +47,7 @@ describe('a hostile registry', () => {
     expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
 
-  it('cannot name a login service in the network of this machine', async () => {
+  it('cannot name a token service at a private address', async () => {
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL | string) => {
       asked.push(String(url))
@@ -59,7 +59,7 @@ describe('a hostile registry', () => {
     expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
 
-  it('cannot be made to show its login elsewhere by a server that it redirects to', async () => {
+  it('cannot leak credentials through the auth challenge of a redirect target', async () => {
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL) => {
       asked.push(url.host)
@@ -71,14 +71,14 @@ describe('a hostile registry', () => {
     expect(asked).toEqual(['203.0.113.1', '203.0.113.2'])
   })
 
-  /** Lets a name server give each name these addresses, one after the other. */
+  /** Stubs DNS to return each name's addresses in sequence. */
   function answerNames(names: Readonly<Record<string, string[]>>): void {
     const lookup = async (name: string) => [{ address: names[name]?.shift(), family: 4 }]
     vi.spyOn(dns, 'lookup').mockImplementation(lookup as never)
     syncBuiltinESMExports()
   }
 
-  it('cannot lead into the network of this machine by moving its own name there', async () => {
+  it('cannot reach private addresses through DNS rebinding', async () => {
     answerNames({ 'evil.example': ['203.0.113.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL) => {
@@ -96,7 +96,7 @@ describe('a hostile registry', () => {
     ['::ffff:203.0.113.1', '10.0.0.2', ['near.example']],
     ['203.0.113.1', '203.0.113.2', ['near.example', 'files.example']],
     ['10.0.0.1', '10.0.0.2', ['near.example', 'files.example']]
-  ])('leads to private addresses only from one, and not as a neighbour: %s to %s', async (from, to, expected) => {
+  ])('may redirect to a private address only from a private one: %s to %s', async (from, to, expected) => {
     const eth0 = [{ address: '203.0.113.9', cidr: '203.0.113.9/24', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ eth0 })
     answerNames({ 'near.example': [from], 'files.example': [to] })
@@ -109,19 +109,19 @@ describe('a hostile registry', () => {
     expect(asked).toEqual(expected)
   })
 
-  it('is asked at the address that was checked', async () => {
+  it('is contacted at the address that was checked', async () => {
     const [, port] = (await serve(() => undefined)).split(':')
     let connections = 0
     server?.on('connection', () => connections++)
     answerNames({ 'evil.example': ['127.0.0.1', '127.0.0.2'] })
     const client = new RegistryClient(`evil.example:${port}`)
     await client.isInner()
-    // it speaks no TLS
+    // The server does not speak TLS.
     await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
     expect(connections).toBe(1)
   })
 
-  it('is not waited for when its reader is stopped after the last byte', async () => {
+  it('does not hang a read aborted after the last byte', async () => {
     const size = 300_000
     const host = await serve((_request, response) => response.end(Buffer.alloc(size)))
     const stop = new AbortController()
@@ -136,16 +136,16 @@ describe('a hostile registry', () => {
   it.each<[string, RequestListener]>([
     ['breaks off', (_, answer) => void answer.writeHead(200).write('{', () => answer.destroy())],
     ['has no content', (_, answer) => void answer.writeHead(204).end()]
-  ])('counts as not reached when its answer %s, so that a copy of the image is used', async (_, listener) => {
+  ])('counts as unreachable when its response %s, so a cached image is used', async (_, listener) => {
     const manifest = new RegistryClient(await serve(listener)).manifest(IMAGE, '1', deadline(5000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   })
 
-  it('is known to be in the network of this machine in every spelling of its address', async () => {
+  it('cannot disguise a private address with hex notation', async () => {
     expect(await new RegistryClient('10.0x.0x.1:5000').isInner()).toBe(true)
   })
 
-  it('cannot fill the memory with a config that never ends', async () => {
+  it('cannot exhaust memory with an infinite config', async () => {
     let sent = 0
     const host = await serve((_request, response) => {
       const send = (): void => {
@@ -159,7 +159,7 @@ describe('a hostile registry', () => {
     expect(sent).toBeLessThan(64)
   })
 
-  it('cannot stop the process for the sum of the times of long documents that come together', async () => {
+  it('cannot block the event loop with concurrent large manifests', async () => {
     vi.stubGlobal('fetch', () => Promise.resolve(new Response(`[${'{},'.repeat(100_000)}1]`)))
     let ticks = 0
     const timer = setInterval(() => ticks++, 1)

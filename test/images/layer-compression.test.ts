@@ -24,7 +24,7 @@ describe('a compressed layer', () => {
     if (compress === undefined) return
     await read(layer, compress(layer))
     await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)
-    // one frame with a window of so many bits, and the layer as its only block
+    // A zstd frame with a window of 2^bits bytes and the layer as its only block.
     const framed = (bits: number): Buffer => {
       const head = Buffer.from([0x28, 0xb5, 0x2f, 0xfd, 0, (bits - 10) << 3, 0, 0, 0])
       head.writeUIntLE((layer.byteLength << 3) | 1, 6, 3)
@@ -34,7 +34,7 @@ describe('a compressed layer', () => {
     await expect(read(layer, framed(26))).rejects.toThrow(/too much memory/)
   })
 
-  it('is not read on into the memory after its end', async () => {
+  it('is rejected without buffering its trailing data', async () => {
     const layer = await tar([file('a')])
     let pieces = 0
     const data = (async function* () {

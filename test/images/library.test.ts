@@ -50,7 +50,7 @@ function ownArchive(signal: AbortSignal): AsyncIterable<Uint8Array> {
   return tarArchive(entries, signal)
 }
 
-/** The address of a registry that has one small image under all names. */
+/** Starts a registry that serves one small image under every name. Returns its address. */
 async function registryFor(bench: Bench, beforeAnswer = async (): Promise<unknown> => undefined): Promise<string> {
   const blobs = new Map([LAYER, configOf('registry')].map(bytes => [digestOf(bytes), bytes]))
   const [layer, config] = [...blobs].map(([digest, { length: size }]) => ({ digest, size }))
@@ -66,7 +66,7 @@ async function registryFor(bench: Bench, beforeAnswer = async (): Promise<unknow
   return `127.0.0.1:${(registry.address() as AddressInfo).port}`
 }
 
-it.each([true, false])('a registry cannot make a layer of other content that is here; guest: %s', async isForGuest => {
+it.each([true, false])('a registry cannot claim a local blob as a layer (guest: %s)', async isForGuest => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     vi.unstubAllGlobals()
@@ -88,7 +88,7 @@ it.each([true, false])('a registry cannot make a layer of other content that is 
   expect(await library.list()).toEqual([])
 })
 
-it('a pull that broke off goes on with the layers that it had, for a guest too', async () => {
+it('an interrupted pull reuses completed layers, even for a guest', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     vi.unstubAllGlobals()
@@ -111,7 +111,7 @@ it('a pull that broke off goes on with the layers that it had, for a guest too',
   expect((await library.ensure('1.1.1.1/app', options)).layers).toHaveLength(2)
 })
 
-it('small images are not kept without end, and all who ask at a time have the same records in memory', async () => {
+it('limits the image count and shares records between concurrent readers', async () => {
   const bench = await Bench.open()
   const name = `${await registryFor(bench)}/app`
   let now = 0
@@ -130,7 +130,7 @@ it('small images are not kept without end, and all who ask at a time have the sa
   expect(await libraryOf(bench, () => ++now).list()).toEqual(one)
 })
 
-it('the images are read again after a read that failed', async () => {
+it('retries a failed read of the image list', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const library = libraryOf(bench, () => 0)
@@ -141,7 +141,7 @@ it('the images are read again after a read that failed', async () => {
   expect(await library.list()).toEqual([])
 })
 
-it('an image that was imported does not go to make room for those that users name', async () => {
+it('never evicts an imported image for pulled ones', async () => {
   const bench = await Bench.open()
   const registry = await registryFor(bench)
   let now = 0
@@ -156,7 +156,7 @@ it('an image that was imported does not go to make room for those that users nam
 it.each([
   ['new', false],
   ['here already', true]
-])('a pull of an image that is %s does not undo an import of its name that came meanwhile', async (_, isHere) => {
+])('pulling an image that is %s does not overwrite a concurrent import', async (_, isHere) => {
   const bench = await Bench.open()
   const library = libraryOf(bench, () => 0)
   const { signal } = new AbortController()
@@ -173,7 +173,7 @@ it.each([
 it.each([
   ['its config', { config: 2 ** 50, layer: LAYER.length }],
   ['a layer that is here already', { config: configOf('registry').length, layer: 0 }]
-])('a registry is not believed about the size of %s, by which other images would go or stay', async (_, sizes) => {
+])('verifies the declared size of %s, which drives eviction', async (_, sizes) => {
   const bench = await Bench.open()
   const bytes = configOf('registry')
   const manifest = {

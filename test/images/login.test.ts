@@ -12,9 +12,9 @@ afterEach(() => {
   server?.close()
 })
 
-describe('the login service of a registry', () => {
+describe('registry token authentication', () => {
   it.each([['no JSON'], ['null'], ['{"token":5}'], ['{"token":"two\\nlines"}'], ['{"token":""}']])(
-    'is not believed when it answers %s',
+    'rejects the response %s',
     async body => {
       server = createServer((request, response) => {
         if (request.url?.startsWith('/token') === true) response.end(body)

@@ -37,7 +37,7 @@ it('follows the relative redirects of a renamed model and of a file kept in git'
 })
 
 describe.runIf(FULL)('a model of the public hub', () => {
-  it('comes with its commit, and lies where libraries look for it by name', async () => {
+  it('is stored with its commit in the hub cache layout', async () => {
     const root = await folder()
     const name = 'sentence-transformers/all-MiniLM-L6-v2'
     await placeModel({ name, files: ['config.json', '1_Pooling/*'] }, '.', root, options)
@@ -58,7 +58,7 @@ describe.runIf(FULL)('a model of the public hub', () => {
   })
 })
 
-describe('a hub that is not as it should be', () => {
+describe('a faulty model hub', () => {
   const weights = Buffer.alloc(300_000, 'weights')
   const commit = 'c'.repeat(40)
   let server: Server
@@ -75,7 +75,7 @@ describe('a hub that is not as it should be', () => {
         const siblings = ['model.safetensors', 'pytorch_model.bin'].map(rfilename => ({ rfilename }))
         response.end(JSON.stringify({ sha: commit, siblings }))
       } else if (method === 'HEAD') {
-        // as the hub answers for large files
+        // The hub's response for LFS files.
         const hash = createHash('sha256').update(weights).digest('hex')
         const linked = { 'x-linked-etag': `"${hash}"`, 'x-linked-size': String(weights.length) }
         response.writeHead(302, { location: '/elsewhere', ...linked }).end()
@@ -101,7 +101,7 @@ describe('a hub that is not as it should be', () => {
     server.close()
   })
 
-  it('is asked for the rest of a file when the connection breaks, and for one format only', async () => {
+  it('has an interrupted download resumed, for one weight format only', async () => {
     const dir = await folder()
     expect(await new ModelHub(options).fetch('me/mine@v1', undefined, dir)).toBe(commit)
     expect(await readdir(dir)).toEqual(['model.safetensors'])
@@ -110,7 +110,7 @@ describe('a hub that is not as it should be', () => {
     expect(asked.at(-1)).toContain('bytes=')
   })
 
-  it('cannot give other bytes than it has a hash of', async () => {
+  it('is rejected on a hash mismatch', async () => {
     isDamaged = true
     await expect(new ModelHub(options).fetch('me/mine', undefined, await folder())).rejects.toMatchObject({
       code: 'NS_E_IMAGE',
@@ -118,7 +118,7 @@ describe('a hub that is not as it should be', () => {
     })
   })
 
-  it('is named with what to do when it cannot be reached, lacks a file, or must not be asked', async () => {
+  it('gives actionable errors when unreachable, missing a file, or offline', async () => {
     await expect(new ModelHub(options).fetch('me/mine', ['*.gguf'], await folder())).rejects.toMatchObject({
       message: 'the model me/mine has no file *.gguf',
       remedy: 'it has model.safetensors, pytorch_model.bin'
@@ -133,8 +133,8 @@ describe('a hub that is not as it should be', () => {
   })
 })
 
-describe('a model of a folder', () => {
-  it('is copied, and known to have changed', async () => {
+describe('a model from a local directory', () => {
+  it('is copied, and changes are detected', async () => {
     const dir = await folder()
     await mkdir(join(dir, 'tuned/onnx'), { recursive: true })
     await writeFile(join(dir, 'tuned/config.json'), '{}')
@@ -158,7 +158,7 @@ describe('a model of a folder', () => {
     })
   })
 
-  it("gets no file of this user by a link in a team's folder, but those beside it", async () => {
+  it('in a shared directory follows symlinks to sibling blobs, but not to user files', async () => {
     const dir = await folder({ 'team/blobs/1': 'weights', 'team/snapshots/a/config.json': '{}', key: 'secret' })
     await chmod(join(dir, 'team'), 0o777)
     const place = async () =>
@@ -174,16 +174,16 @@ describe('a model of a folder', () => {
     ['theirs/model/tokenizer', '../../keys'],
     ['theirs/model/notes', '.git/config'],
     ['theirs/latest', '../keys']
-  ])('nor by one that came with it: %s to %s', async (link, target) => {
+  ])('rejects the bundled symlink %s to %s', async (link, target) => {
     const dir = await folder({ 'theirs/model/weights': '', 'theirs/model/.git/config': 'token', 'keys/id': 'secret' })
     await symlink(target, join(dir, link))
     const model = { name: 'me/tuned', folder: link.split('/', 2).join('/') }
     await expect(placeModel(model, dir, await folder(), options)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-    // or a layer that was made earlier would be used
+    // Otherwise a cached layer would be used.
     await expect(folderState(model, dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
-  it('must have a name that is a name', async () => {
+  it('must have a valid name', async () => {
     for (const name of ['../..', 'me', 'me/..', 'https://a/b'])
       await expect(completeRecipe('.', { models: [{ name }] }), name).rejects.toThrow('/models/0/name')
   })

@@ -5,7 +5,7 @@ import { installPart } from '../../src/data/engines/parts.ts'
 import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
-test.runIf(process.platform === 'linux')('npm takes no compiled code from /tmp', async () => {
+test.runIf(process.platform === 'linux')('npm does not use the compile cache in /tmp', async () => {
   const dir = await folder({ npm: '#!/bin/sh\necho "$NODE_DISABLE_COMPILE_CACHE" >> "$0.told"' })
   chmodSync(join(dir, 'npm'), 0o755)
   vi.stubEnv('PATH', `${dir}:${process.env['PATH'] ?? ''}`)

@@ -9,7 +9,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
-it.runIf(process.platform === 'linux')("a package for a stranger's image runs no program here", async () => {
+it.runIf(process.platform === 'linux')('a Git dependency of an untrusted image runs no code on the host', async () => {
   const ran = join(await folder(), 'ran')
   const dir = await folder({
     'evil.sh': `#!/bin/sh\ntouch ${ran}\n`,
@@ -47,8 +47,8 @@ it.runIf(process.platform === 'linux')("a package for a stranger's image runs no
   expect(existsSync(ran)).toBe(false)
 })
 
-// npm before version 11 prepares a package that is a folder, also where it is told to run no scripts
-it.runIf(process.platform === 'linux')('nor does a folder that such a package links to', async () => {
+// Before version 11, npm runs the prepare script of a directory dependency despite --ignore-scripts.
+it.runIf(process.platform === 'linux')('a directory dependency runs no prepare script', async () => {
   const ran = join(await folder(), 'ran')
   const dir = await folder({
     'package.json': { name: 'helper', version: '1.0.0', scripts: { prepare: `touch ${ran}` } }

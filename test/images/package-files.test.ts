@@ -12,7 +12,7 @@ import { folder } from '../support/folder.ts'
 const FILES = [{ from: 'npm:plain@1.0.0', path: 'package/data.txt', to: 'data.txt' }]
 const OPTIONS = { signal: new AbortController().signal, tell: () => undefined }
 
-/** The address of a registry whose only package has a file with this text. */
+/** Starts a registry with one package containing `text`. Returns its URL. */
 async function registryWith(text: string): Promise<string> {
   const manifest = { name: 'plain', version: '1.0.0' }
   const dir = await folder({ 'package/package.json': manifest, 'package/data.txt': text })
@@ -28,7 +28,7 @@ async function registryWith(text: string): Promise<string> {
   return url
 }
 
-/** A folder like /tmp, in which another user has put these files. The user has named a registry in their settings. */
+/** Creates a /tmp-like directory with files planted by another user, and configures a registry in ~/.npmrc. */
 async function sharedFolder(theirs: Parameters<typeof folder>[0]): Promise<string> {
   const home = await folder({ '.npmrc': `registry=${await registryWith('right')}` })
   for (const name of Object.keys(process.env)) if (/^npm_|_proxy$/i.test(name)) vi.stubEnv(name, undefined)
@@ -37,8 +37,8 @@ async function sharedFolder(theirs: Parameters<typeof folder>[0]): Promise<strin
   return await folder(theirs)
 }
 
-describe.runIf(process.platform === 'linux')('files out of packages', () => {
-  it('are unpacked in no folder beside their target, where another user may have been first', async () => {
+describe.runIf(process.platform === 'linux')('files extracted from packages', () => {
+  it('are not staged next to the target, where another user could plant a symlink', async () => {
     const shared = await sharedFolder({ 'new.packages/theirs': '' })
     const elsewhere = await folder()
     symlinkSync(elsewhere, join(shared, 'new.packages/0'))
@@ -47,7 +47,7 @@ describe.runIf(process.platform === 'linux')('files out of packages', () => {
     expect(readFileSync(join(shared, 'new/data.txt'), 'utf8')).toBe('right')
   })
 
-  it('are fetched by no settings that lie above the cache', async () => {
+  it('are fetched ignoring any .npmrc above the cache', async () => {
     const shared = await sharedFolder({
       'package.json': { workspaces: ['**'] },
       '.npmrc': `registry=${await registryWith('wrong')}`

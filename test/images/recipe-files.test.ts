@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { completeRecipe, readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 
-it("a stranger's recipe has no device or pipe read, which may have no end", async () => {
+it('an untrusted recipe cannot read a device or FIFO', async () => {
   const dir = await folder()
   await expect(completeRecipe(dir, { python: relative(dir, '/dev/null') })).rejects.toMatchObject({
     code: 'NS_E_IMAGE'
@@ -14,7 +14,7 @@ it("a stranger's recipe has no device or pipe read, which may have no end", asyn
   expect(await readRecipe(dir)).toBeUndefined()
 })
 
-it.runIf(process.platform === 'linux')('nor a file of /proc, or a huge one', async () => {
+it.runIf(process.platform === 'linux')('an untrusted recipe cannot read /proc or an oversized file', async () => {
   const dir = await folder({ huge: '' })
   const python = relative(dir, '/proc/self/status')
   expect((await completeRecipe(dir, { python })).texts).toEqual({ [python]: '' })

@@ -23,7 +23,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     dir = await folder()
   })
 
-  it('is what a coordinator takes, has a shell and the files of packages, and is made once', async () => {
+  it('is importable, has a shell and package files, and is cached', async () => {
     const recipe = await completeRecipe(dir, {
       files: [{ from: 'debian:logstalgia', path: 'usr/share/logstalgia/*.log', to: 'data/' }]
     })
@@ -41,7 +41,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     expect(await readdir(join(root, 'bin'))).toEqual(expect.arrayContaining(['sh', 'ls', 'unzip']))
   })
 
-  it('has what a script made of a model, and not the model; libraries do not ask for others', async () => {
+  it('contains the converted model only, and sets offline mode', async () => {
     const dir = await folder()
     await mkdir(join(dir, 'tuned'))
     await writeFile(join(dir, 'tuned/weights'), 'heavy')
@@ -56,7 +56,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     expect(config).toContain('HF_HUB_OFFLINE=1')
   })
 
-  it('is not that of another folder whose requirements name a file of the same name', async () => {
+  it('is not reused when a nested requirements file differs', async () => {
     const recipeWith = async (more: string): Promise<Recipe> =>
       await completeRecipe(await folder({ 'all.txt': '-r more.txt', 'more.txt': more }), { python: 'all.txt' })
     const builder = builderIn(join(dir, 'cache'))
@@ -75,7 +75,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
   })
 })
 
-/** The root folder that a coordinator would make of an image, with the text of its config. */
+/** Imports and extracts an image. Returns its root directory and config text. */
 async function unpacked(image: BuiltImage, dir: string): Promise<{ root: string; config: string }> {
   const root = join(dir, 'root')
   await mkdir(root, { recursive: true })
@@ -110,7 +110,7 @@ describe('the recipe of an image', () => {
     expect(await readRecipe(dir)).toMatchObject({ debian: ['jq'], npm: [], files: [] })
   })
 
-  it('names what is wrong in it', async () => {
+  it('reports invalid fields and missing files', async () => {
     const dir = await folder()
     await writeFile(join(dir, 'image.json'), '{"files": [{"from": "https://a/b", "path": "x", "to": "y"}]}')
     await expect(readRecipe(dir)).rejects.toMatchObject({

@@ -5,7 +5,7 @@ import { nameRefusal, patternMatches } from '../../src/model/owner-rules.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`
 
-describe('names of images', () => {
+describe('image references', () => {
   it.each([
     ['python', 'docker.io/library/python:latest'],
     ['python:3.13-slim', 'docker.io/library/python:3.13-slim'],
@@ -83,7 +83,7 @@ it('matches a pattern on which a backtracking matcher would never finish', () =>
   expect(nameRefusal(`docker.io/library/${name}`, { allow: [], deny: [pattern] })).toBeUndefined()
 })
 
-it('an image cannot fill the memory of nodes with its variables, labels and volumes', () => {
+it('limits the variables, labels and volumes of an image config', () => {
   const configWith = (config: unknown): Buffer =>
     Buffer.from(JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST] }, config }))
   const names = Array.from({ length: 2001 }, (_, i) => `a${i}=`)
@@ -93,13 +93,13 @@ it('an image cannot fill the memory of nodes with its variables, labels and volu
     expect(() => parseConfig(configWith(config), 'it')).toThrow(/without end/)
 })
 
-it('settings of thousands of levels are a fault of their image, and no defect of the node', () => {
+it('rejects a deeply nested config as an image error', () => {
   const head = JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST] } }).slice(0, -1)
   const config = Buffer.from(`${head},"config":${'['.repeat(100_000)}${']'.repeat(100_000)}}`)
   expect(() => parseConfig(config, 'it')).toThrow(/without end/)
 })
 
-it('nothing is kept of the documents of an image but what is used: a few kilobytes can unpack to 100 MB', () => {
+it('drops unused manifest and config fields, which could retain 100 MB', () => {
   const more = { junk: [{}] }
   const bytesOf = (value: object): Buffer => Buffer.from(JSON.stringify({ ...value, ...more }))
   const part = { digest: DIGEST, size: 1, platform: { architecture: 'amd64', os: 'linux', ...more }, ...more }
@@ -112,7 +112,7 @@ it('nothing is kept of the documents of an image but what is used: a few kilobyt
   expect(JSON.stringify(kept)).not.toContain('junk')
 })
 
-it('a star in the name of a registry stands for no repository of another', () => {
+it('a wildcard in the registry host does not match a repository path', () => {
   const lists = { allow: ['*.example.com/*'], deny: [] }
   expect(nameRefusal('a.example.com/team/b:1', lists)).toBeUndefined()
   expect(nameRefusal('docker.io/stranger/a.example.com/b:1', lists)).toMatch(/not on this machine's list/)

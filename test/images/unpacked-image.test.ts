@@ -57,15 +57,15 @@ describe('an image that is unpacked into a folder', () => {
     return root
   }
 
-  test('has no layer of which only the start was read, as other images would share it', async () => {
+  test('discards a partially read layer, which other images would share', async () => {
     const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
-    // zeros end gzip in every Node, as the end of a frame can end zstd in Node 22
+    // Zeros end a gzip stream in every Node version, as a frame boundary can end zstd in Node 22.
     writeFileSync(packed, Buffer.concat([await layer([['a', 'x']]), Buffer.alloc(9), await layer([['b', 'x']])]))
     await expect(unpackLayer(packed, folder, new AbortController().signal)).rejects.toThrow(/after its end/)
     expect(existsSync(folder)).toBe(false)
   })
 
-  test('stops in the middle of a folder when it is told to, as at the last space of the disk', async () => {
+  test('aborts in the middle of a directory', async () => {
     const entries = Array.from({ length: 1000 }, (_, n): LayerEntry => ({ kind: 'link', path: `${n}`, to: 'x' }))
     const tree = new ImageTree()
     await tree.apply({ entries, bytes: 0 }, dir)
@@ -76,8 +76,8 @@ describe('an image that is unpacked into a folder', () => {
     expect(readdirSync(join(dir, 'root')).length).toBeLessThan(100)
   })
 
-  // no link leads from one file system to another
-  test.runIf(existsSync('/dev/shm'))('counts with the copy of a file that gets no more names', async () => {
+  // Hard links cannot cross file systems.
+  test.runIf(existsSync('/dev/shm'))('counts the copy of a file that cannot be hard-linked', async () => {
     const other = mkdtempSync('/dev/shm/nightshift-images-')
     onTestFinished(() => rmSync(other, { recursive: true }))
     const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
@@ -88,27 +88,27 @@ describe('an image that is unpacked into a folder', () => {
     expect(statSync(join(other, 'root/large'))).toMatchObject({ size: 100_000, mode: 0o100755 })
   })
 
-  test('does not fill the memory with folders in folders that one name makes', async () => {
+  test('limits implicit directories', async () => {
     const deep = 'd/'.repeat(120)
     const names = Array.from({ length: 4300 }, (_, n): Entry => [`${n}/${deep}`])
     await expect(build(names)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   })
 
-  test.runIf(SLOW)('does not fill the memory with names, of which each layer may have a million', async () => {
+  test.runIf(SLOW)('limits the entry count across layers', async () => {
     const names = new Array<LayerEntry>(1_000_001).fill({ kind: 'folder', path: 'x', mode: 0o755 })
     const tree = new ImageTree()
     await tree.apply({ entries: names, bytes: 0 }, dir)
     await expect(tree.apply({ entries: names, bytes: 0 }, dir)).rejects.toThrow(/more than 2000000 files/)
   })
 
-  test('does not fill the memory with long names, of which each layer may have many', async () => {
+  test('limits total path length across layers', async () => {
     const names = new Array<LayerEntry>(20_000).fill({ kind: 'link', path: 'x'.repeat(4000), to: 'y' })
     const tree = new ImageTree()
     await tree.apply({ entries: names, bytes: 0 }, dir)
     await expect(tree.apply({ entries: names, bytes: 0 }, dir)).rejects.toThrow(/names without end/)
   })
 
-  test('leaves other work its turn, however many names it has', async () => {
+  test('yields to the event loop while applying many entries', async () => {
     const entries = Array.from({ length: 100_000 }, (_, n): LayerEntry => {
       return { kind: 'link', path: `${'a/'.repeat(18)}${n}`, to: 'x' }
     })
@@ -149,7 +149,7 @@ describe('an image that is unpacked into a folder', () => {
     expect(nlink).toBeGreaterThan(1)
   })
 
-  test('reaches nothing outside of it, whatever its names and links say', async () => {
+  test('confines paths, symlinks and hard links to its root', async () => {
     const outside = join(dir, 'outside')
     const root = await build(
       [
@@ -192,7 +192,7 @@ describe('an image that is unpacked into a folder', () => {
   })
 })
 
-test('a file of an image takes no more memory than is counted for it, wherever its layer lies', async () => {
+test('an entry uses no more memory than is charged, regardless of the layer path', async () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const used = (): number => {

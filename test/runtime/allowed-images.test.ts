@@ -30,7 +30,7 @@ it.each([
   ['app', other, true],
   ['app:*', other, true],
   [`app:stable@${other.digest}`, other, true]
-])('with %s allowed, a digest behind the tag gets no other image in (%#)', async (pattern, sent, isTaken) => {
+])('a digest after the tag cannot bypass the allowlist entry %s (%#)', async (pattern, sent, isTaken) => {
   const server = createServer(({ url = '' }, answer) =>
     answer.end((url.endsWith(other.digest) ? other : stable).manifest)
   ).listen(0, '127.0.0.1')

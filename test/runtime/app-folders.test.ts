@@ -10,17 +10,11 @@ import { openRig } from '../containers/support/engine.ts'
 import { makeImage, tar } from '../containers/support/image.ts'
 import { MIB } from './support/tasks.ts'
 
-it.runIf((await detectIsolation()) === 'namespaces')(
-  'the copies of apps that containers have had leave room on a small disk, as nothing but a further one removes them',
-  async () => {
-    const { rules } = withinDisk(
-      { enabled: true, egress: false, rules: DEFAULT_IMAGE_RULES },
-      rulesOf({ diskGib: 0.1 })
-    )
-    const rig = await openRig({ socket: NO_ENGINE, rules })
-    onTestFinished(rig.close)
-    const image = makeImage([await tar([{ name: 'empty', content: Buffer.alloc(0) }])])
-    for (let n = 0; n < 4; n++) await rig.run(image, '#'.repeat(10 * MIB))
-    expect(readdirSync(join(rig.scratchDir, 'apps'))).toHaveLength(2)
-  }
-)
+it.runIf((await detectIsolation()) === 'namespaces')('scales the app directory cache to the disk quota', async () => {
+  const { rules } = withinDisk({ enabled: true, egress: false, rules: DEFAULT_IMAGE_RULES }, rulesOf({ diskGib: 0.1 }))
+  const rig = await openRig({ socket: NO_ENGINE, rules })
+  onTestFinished(rig.close)
+  const image = makeImage([await tar([{ name: 'empty', content: Buffer.alloc(0) }])])
+  for (let n = 0; n < 4; n++) await rig.run(image, '#'.repeat(10 * MIB))
+  expect(readdirSync(join(rig.scratchDir, 'apps'))).toHaveLength(2)
+})

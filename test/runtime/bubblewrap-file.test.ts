@@ -5,7 +5,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { hostTask, run, scratch } from './support/tasks.ts'
 
-/** @param programs come before those of the machine */
+/** @param programs directory to prepend to PATH */
 async function expectClosed(programs: string): Promise<void> {
   vi.stubEnv('PATH', `${programs}:${process.env['PATH'] ?? ''}`)
   onTestFinished(() => void vi.unstubAllEnvs())
@@ -15,17 +15,20 @@ async function expectClosed(programs: string): Promise<void> {
   expect(outcome.logs.stdout).toBe('closed\n')
 }
 
-test.runIf(existsSync('/bin/busybox'))('an app cannot write to bubblewrap where BusyBox makes the mounts', async () => {
+test.runIf(existsSync('/bin/busybox'))('an app cannot overwrite bwrap when mount is BusyBox', async () => {
   const programs = scratch()
   symlinkSync('/bin/busybox', join(programs, 'mount'))
   await expectClosed(programs)
 })
 
-test.runIf(process.getuid?.() === 0 && process.platform === 'linux')('nor to one that its group shares', async () => {
-  const programs = scratch()
-  const file = join(programs, 'bwrap')
-  copyFileSync(execFileSync('sh', ['-c', 'command -v bwrap'], { encoding: 'utf8' }).trim(), file)
-  chownSync(file, 65534, process.getgid?.() ?? 0)
-  chmodSync(file, 0o775)
-  await expectClosed(programs)
-})
+test.runIf(process.getuid?.() === 0 && process.platform === 'linux')(
+  'an app cannot overwrite a group-writable bwrap',
+  async () => {
+    const programs = scratch()
+    const file = join(programs, 'bwrap')
+    copyFileSync(execFileSync('sh', ['-c', 'command -v bwrap'], { encoding: 'utf8' }).trim(), file)
+    chownSync(file, 65534, process.getgid?.() ?? 0)
+    chmodSync(file, 0o775)
+    await expectClosed(programs)
+  }
+)

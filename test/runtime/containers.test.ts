@@ -56,8 +56,8 @@ const PLAN: ContainerPlan = {
   init: true
 }
 
-describe('what a container is made of', () => {
-  it('has every bound and no more rights than none', () => {
+describe('containerSpec', () => {
+  it('sets every limit and drops all privileges', () => {
     const { HostConfig: host, User } = containerSpec(PLAN, ENGINE)
     expect(User).toBe('65534:65534')
     expect(host).toMatchObject({
@@ -94,13 +94,13 @@ describe('what a container is made of', () => {
       expect(host).not.toHaveProperty(key)
   })
 
-  it('turns volumes of the image into bounded memory', () => {
+  it('mounts image volumes as size-limited tmpfs', () => {
     const { HostConfig: host } = containerSpec({ ...PLAN, volumes: ['/data', '/var/lib/db'] }, ENGINE)
     expect(host?.Tmpfs?.['/data']).toMatch(/size=16m/)
     expect(Object.keys(host?.Tmpfs ?? {})).toContain('/var/lib/db')
   })
 
-  it('leaves no volume of the image to the engine, which would put it on the disk', () => {
+  it('normalizes or rejects volume paths, so none ends up on disk', () => {
     const { HostConfig: host } = containerSpec({ ...PLAN, volumes: ['/data/', '/var//lib/./db'] }, ENGINE)
     expect(Object.keys(host?.Tmpfs ?? {})).toEqual(expect.arrayContaining(['/data', '/var/lib/db']))
     const many = Array.from({ length: 17 }, (_, n) => `/${n}`)
@@ -108,7 +108,7 @@ describe('what a container is made of', () => {
     expect(() => containerSpec({ ...PLAN, volumes: ['/data:size=9g'] }, ENGINE)).toThrow(/with a colon/)
   })
 
-  it('says nothing by labels of the image to other programs of this machine', () => {
+  it('blanks image labels, which other host software may act on', () => {
     const imageLabels = ['traefik.enable', 'nightshift.node']
     const { Labels } = containerSpec({ ...PLAN, imageLabels }, ENGINE)
     expect(Labels).toEqual({ 'traefik.enable': '', 'nightshift.node': 'n' })
@@ -125,16 +125,16 @@ describe('what a container is made of', () => {
     expect(host).toMatchObject({ Runtime: 'runsc' })
   })
 
-  it('gives no GPU to an image that helps itself where the usual runtime is that of NVIDIA', () => {
+  it('hides GPUs that were not requested from the NVIDIA runtime', () => {
     expect(containerSpec(PLAN, ENGINE).Env).toContain('NVIDIA_VISIBLE_DEVICES=void')
   })
 
-  it('gives no devices of a network to one with a GPU, which that runtime adds for a variable', () => {
+  it('disables NVIDIA_MOFED, which would expose network devices', () => {
     const { Env } = containerSpec({ ...PLAN, devices: [gpuAccess(0)], env: { NVIDIA_MOFED: 'enabled' } }, WITH_TOOLKIT)
     expect(Env?.filter(text => text.startsWith('NVIDIA_MOFED='))).toEqual(['NVIDIA_MOFED=disabled'])
   })
 
-  it('joins the fenced network only for egress', () => {
+  it('joins the firewalled network only for egress', () => {
     const asked = { ...PLAN, container: { ...PLAN.container, network: 'egress' as const } }
     expect(containerSpec({ ...asked, egressNetwork: 'fence' }, ENGINE).HostConfig?.NetworkMode).toBe('fence')
     expect(containerSpec(asked, ENGINE).HostConfig?.NetworkMode).toBe('none')
@@ -145,7 +145,7 @@ describe('what a container is made of', () => {
 })
 
 describe("an engine's attach stream", () => {
-  it('comes apart the same however it is cut', () => {
+  it('is demultiplexed identically for any read size', () => {
     fc.assert(
       fc.property(
         fc.array(fc.record({ err: fc.boolean(), text: fc.string({ maxLength: 30 }) })),
@@ -188,7 +188,7 @@ describe("an engine's attach stream", () => {
     )
   })
 
-  it('takes a million pieces of one byte in one go', () => {
+  it('handles a million one-byte frames in one read', () => {
     const wire = Buffer.alloc(9 * 1_000_000)
     for (let at = 0; at < wire.length; at += 9) {
       wire[at] = 1
@@ -232,7 +232,7 @@ describe('an image', () => {
     expect(await images.acquire(image, imagePart, new AbortController().signal)).toMatchObject({ id: 'whole' })
   })
 
-  it('comes from the coordinator of the task, though another began to send it and never ends', async () => {
+  it('is fetched even if another coordinator stalls a transfer of it', async () => {
     const { image, imagePart } = makeImage([await tar([{ name: 'file', content: 'x' }])])
     let isHere = false
     const images = await TaskImages.open({
@@ -261,7 +261,7 @@ describe('an image', () => {
     await expect(held).rejects.toThrow()
   })
 
-  it('goes when there are hundreds of others, however small all of them are', async () => {
+  it('is evicted over the count limit, regardless of size', async () => {
     const kept = new Set(Array.from({ length: 300 }, (_, i) => String(i)))
     await TaskImages.open({
       store: {
@@ -279,7 +279,7 @@ describe('an image', () => {
     expect(kept.has('299')).toBe(true)
   })
 
-  it('goes soon after its last task where it takes too much room, though no other comes', async () => {
+  it('is evicted soon after its last task when over quota', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'Date'] })
     onTestFinished(() => void vi.useRealTimers())
     const { image, imagePart } = makeImage([await tar([{ name: 'file', content: 'x' }])])
@@ -295,7 +295,7 @@ describe('an image', () => {
     await images.acquire(image, imagePart, new AbortController().signal)
     await vi.advanceTimersByTimeAsync(170_000)
     images.release(image)
-    // the next task of its job may come
+    // Grace period for the job's next task.
     await vi.advanceTimersByTimeAsync(20_000)
     expect(kept.size).toBe(1)
     await vi.advanceTimersByTimeAsync(60_000)
@@ -303,7 +303,7 @@ describe('an image', () => {
   })
 })
 
-it('containers that must have a runtime do not run without the engine that has it', async () => {
+it('a required OCI runtime fails the self-test without an engine', async () => {
   const options = { node: 'n', slots: 1, coresPerSlot: 1, rules: DEFAULT_IMAGE_RULES, scratchDir: scratch() }
   const executor = new ContainerExecutor({ ...options, socket: NO_ENGINE, runtime: 'runsc' })
   await expect(executor.selfTest(new AbortController().signal)).rejects.toThrow(/must run in runsc/)
@@ -327,13 +327,13 @@ describe('entry scripts and sockets', () => {
     expect(entryCommands(entry)).toEqual(commands)
   })
 
-  it('a named engine is the only one looked for', () => {
+  it('DOCKER_HOST disables socket discovery', () => {
     expect(socketCandidates({ DOCKER_HOST: 'unix:///x/y.sock' }, 1000)).toEqual(['/x/y.sock'])
     expect(socketCandidates({ DOCKER_HOST: 'tcp://elsewhere:2375' }, 1000)).toEqual([])
     expect(socketCandidates({ XDG_RUNTIME_DIR: '/usr' }, 7)).toContain('/usr/podman/podman.sock')
   })
 
-  it('no engine is looked for where other users may put a socket', async () => {
+  it('skips sockets in world-writable directories', async () => {
     const dir = await folder()
     const below = (): number => socketCandidates({ XDG_RUNTIME_DIR: dir }).filter(path => path.startsWith(dir)).length
     vi.stubEnv('HOME', dir)
@@ -344,7 +344,7 @@ describe('entry scripts and sockets', () => {
     expect(socketCandidates({ XDG_RUNTIME_DIR: '' })).not.toContain('docker.sock')
   })
 
-  it.runIf(process.getuid?.() === 0)('nor in a folder that they made first, or can still make', async () => {
+  it.runIf(process.getuid?.() === 0)('skips directories that another user owns or could create', async () => {
     const theirs = await folder()
     await chown(theirs, 4711, 4711)
     for (const dir of [theirs, `${theirs}-free`])
@@ -352,7 +352,7 @@ describe('entry scripts and sockets', () => {
   })
 })
 
-it('an image counts with all copies that an engine makes of its layers', async () => {
+it('image size includes the layer copies that an engine makes', async () => {
   const layers = await Promise.all(['a', 'b', 'c', 'd'].map(async name => await tar([{ name, content: '' }])))
   const { image, imagePart } = makeImage([await tar([{ name: 'big', content: Buffer.alloc(200_000) }]), ...layers])
   const acquire = async (copiesLayers: boolean): Promise<unknown> => {
@@ -382,7 +382,7 @@ it.each([
   ['2', 'cgroupfs', { Rootless: true }, false],
   ['2', 'cgroupfs', {}, true],
   ['1', 'cgroupfs', {}, process.getuid?.() === 0]
-])('an engine with control groups %s by %s and %j limits memory: %s', async (version, by, options, limits) => {
+])('an engine with cgroup v%s, driver %s and %j limits memory: %s', async (version, by, options, limits) => {
   const info = { MemoryLimit: true, CgroupVersion: version, CgroupDriver: by, ...options }
   expect((await engineThatReports(info)).limitsMemory).toBe(limits)
 })

@@ -38,13 +38,13 @@ it('limits memory and processes where systemd does not delegate the cpu controll
   expect(ControlGroups.candidates([base, above], '1-1').map(found => found.limitsCpu)).toEqual([true, false])
 })
 
-it.skipIf(groups === undefined)('the processes that a killed node left are ended at the next start', async () => {
+it.skipIf(groups === undefined)('kills the orphans of a dead node at startup', async () => {
   const { ended } = await orphan()
   await ControlGroups.open()
   expect(await ended).toEqual([null, 'SIGKILL'])
 })
 
-it.skipIf(groups === undefined)('what the node of another user left does not keep this one from starting', async () => {
+it.skipIf(groups === undefined)('starts despite orphans owned by another user', async () => {
   const { left } = await orphan()
   const kill = vi.spyOn(process, 'kill').mockImplementation(() => {
     left.kill()
@@ -54,7 +54,7 @@ it.skipIf(groups === undefined)('what the node of another user left does not kee
   expect(await ControlGroups.open()).toBeDefined()
 })
 
-it.skipIf(groups === undefined)('a group of another program stays, though its name begins like theirs', async () => {
+it.skipIf(groups === undefined)('keeps an unrelated cgroup with the same name prefix', async () => {
   const group = await groups?.make(LIMITS)
   const other = join(dirname(dirname(group?.joins[0] ?? '')), `nightshift-of-others-${process.pid}`)
   await mkdir(other)
@@ -64,7 +64,7 @@ it.skipIf(groups === undefined)('a group of another program stays, though its na
   await group?.remove()
 })
 
-/** Fills sockets that nobody reads, once it is told to, and prints the MiB in them. */
+/** On request, fills unread sockets and prints the buffered MiB. */
 const SOCKETS = `
 import socket, sys
 sys.stdin.read()
@@ -77,7 +77,7 @@ for _ in range(50):
     except BlockingIOError: pass
 print(sent >> 20)`
 
-it.skipIf(groups === undefined)('a group counts what waits in its sockets as memory', async () => {
+it.skipIf(groups === undefined)('a cgroup counts socket buffers as memory', async () => {
   const group = await groups?.make(LIMITS)
   const app = spawn('/usr/bin/python3', ['-c', SOCKETS])
   const closed = once(app, 'close')

@@ -15,7 +15,7 @@ import { getImage, scratch } from './support/tasks.ts'
 
 const MIB = 1024 * 1024
 
-it('an engine gets no image where a disk has no room for it, or for the copy that Podman makes first', async () => {
+it('requires disk space for an image and for the temporary copy that Podman makes', async () => {
   const dataDir = scratch()
   const { image, parts } = makeImage([await tar([{ name: 'a', content: 'a' }])])
   const free = await disk.freeBytes(dataDir)
@@ -66,7 +66,7 @@ describe.each([
     return new EngineImageStore({ api, info: { ...info, dataDir } } as unknown as ContainerEngine, scratch())
   }
 
-  it('makes a container only where the disk has room for what it copies of the image', async () => {
+  it('creates a container only if its image copies fit on disk', async () => {
     const dataDir = scratch()
     const free = await disk.freeBytes(dataDir)
     let share = 0
@@ -85,7 +85,7 @@ describe.each([
     expect(await Promise.all(Array.from({ length: 16 }, async () => await create(small)))).not.toContain(false)
   })
 
-  it('has an image count with the copy that stays', async () => {
+  it('includes persistent copies in the image size', async () => {
     expect(await storeWith(() => 1000, '').list()).toMatchObject([{ bytes: kept * 1000 }])
   })
 })
@@ -113,7 +113,7 @@ it('refuses an image with more files than the engine has free inodes', async () 
   })
 })
 
-it('an engine gets no more of a layer once its disk has no room, which need not be that of the node', async () => {
+it('stops streaming a layer when the engine disk is full', async () => {
   const dataDir = scratch()
   const { image } = makeImage([Buffer.alloc(64 * MIB)], { gzip: false })
   const loadImage = async (archive: Readable): Promise<Readable> => Readable.from([await buffer(archive)])

@@ -7,7 +7,7 @@ import { connectEngine, containerdFolder } from '../../src/runtime/containers/en
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { scratch } from './support/tasks.ts'
 
-/** The socket of an engine that has nothing, and answers all other requests with `info`. */
+/** Starts a fake engine that returns empty lists, and `info` for all other requests. Returns its socket. */
 async function engineWith(info: object): Promise<string> {
   const socket = join(scratch(), 's')
   const server = createServer((request, response) => {
@@ -19,7 +19,7 @@ async function engineWith(info: object): Promise<string> {
   return socket
 }
 
-/** Resolves with why a Podman is not used. It takes no image, so at best the self-test gets as far as that. */
+/** Returns the self-test error for a fake Podman. At best it fails at loading the image. */
 async function tryPodman(DefaultRuntime: string): Promise<string> {
   const socket = await engineWith({
     DefaultRuntime,
@@ -32,11 +32,11 @@ async function tryPodman(DefaultRuntime: string): Promise<string> {
   return await executor.selfTest(new AbortController().signal).then(() => '', String)
 }
 
-it('containers that must have a runtime do not run in a Podman that would take its own for them', async () => {
+it('rejects a Podman whose default runtime is not the required one', async () => {
   expect(await tryPodman('crun')).toMatch(/must run in runsc/)
 })
 
-it.each(['runsc', '/usr/local/bin/runsc'])('they may where its own is %s', async own => {
+it.each(['runsc', '/usr/local/bin/runsc'])('accepts a Podman whose default runtime is %s', async own => {
   expect(await tryPodman(own)).toMatch(/could not make the self-test's image/)
 })
 
@@ -47,7 +47,7 @@ const RUNTIMES = {
   filtered: { path: '/bin/runsc', runtimeArgs: ['--oci-seccomp'] }
 }
 
-// There an app can give itself any address, also one of IPv6, by which it reaches this machine.
+// Without seccomp, an app can assign itself any address, including IPv6, and reach the host.
 it.each([
   ['runsc', 'runc', true],
   ['safe', 'runc', true],
@@ -55,8 +55,8 @@ it.each([
   [undefined, 'runsc', true],
   ['filtered', 'runsc', false],
   [undefined, 'runc', false]
-])('gVisor without the filter keeps tasks from the internet: %s, usually %s: %s', async (runtime, usual, isKept) => {
-  // a rootless one gets no further than this question, and changes no firewall
+])('disables egress under gVisor without seccomp: %s, default %s: %s', async (runtime, usual, isKept) => {
+  // A rootless engine stops after this check and leaves the firewall unchanged.
   const socket = await engineWith({ DefaultRuntime: usual, Runtimes: RUNTIMES, Rootless: true })
   const notes: string[] = []
   const options = { node: 'n', slots: 1, coresPerSlot: 1, rules: DEFAULT_IMAGE_RULES, scratchDir: scratch() }
@@ -72,7 +72,7 @@ it.each([
   expect(notes.join()).toContain(isKept ? '--oci-seccomp' : 'needs Docker Engine')
 })
 
-it('Docker tells that containerd has its images, and whether that copies layers', async () => {
+it('detects the containerd image store and whether it copies layers', async () => {
   const infoOf = async (answer: object) =>
     (await connectEngine(await engineWith(answer), new AbortController().signal)).info
   const DriverStatus = [['driver-type', 'io.containerd.snapshotter.v1']]

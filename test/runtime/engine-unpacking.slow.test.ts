@@ -12,7 +12,7 @@ import { scratch } from './support/tasks.ts'
 const NOT_FOUND = Object.assign(new Error('no such image'), { statusCode: 404 })
 const ID = 'f'.repeat(64)
 
-/** As Docker with the store of containerd: an image has its name before it is unpacked, and keeps it if that fails. */
+/** Fakes Docker with the containerd store, which tags an image before unpacking and keeps the tag on failure. */
 async function openEngine() {
   const { image, imagePart } = makeImage([await tar([{ name: 'a', content: 'a' }])])
   const key = image.config.sha256
@@ -44,7 +44,7 @@ async function openEngine() {
   onTestFinished(() => images.close())
   const acquire = async (from: string, signal = new AbortController().signal, begun = Promise.resolve()) =>
     await images.acquire(image, async part => await begun.then(async () => await imagePart(part)), signal, from)
-  /** Resolves when the engine has all of it. */
+  /** Resolves when the engine has received the whole archive. */
   const send = async (from: string, signal?: AbortSignal) => {
     const count = engine.loads.length
     const ready = acquire(from, signal)
@@ -53,9 +53,9 @@ async function openEngine() {
   return { engine, images, store, key, send, acquire }
 }
 
-// It unpacks such an image again for each container, where nothing looks at the room on its disk.
+// The engine would unpack it again for each container, with no disk space check.
 describe('an image that an engine has not unpacked', () => {
-  it('is not found while it is unpacked', async () => {
+  it('is not found during unpacking', async () => {
     const { store, key, send } = await openEngine()
     const { ready, answer } = await send('a')
     expect(await store.find(key)).toBeUndefined()
@@ -65,7 +65,7 @@ describe('an image that an engine has not unpacked', () => {
     expect(await store.find(key)).toBeDefined()
   })
 
-  it('goes where the engine says that it has failed at that', async () => {
+  it('is removed when the engine reports an unpack error', async () => {
     const { engine, send } = await openEngine()
     const { ready, answer } = await send('a')
     answer('{"stream":"Loaded image: name\\n"}\r\n{"stream":"Error unpacking image name: no \\"such\\" file\\n"}\r\n')
@@ -73,7 +73,7 @@ describe('an image that an engine has not unpacked', () => {
     expect(engine.hasName).toBe(false)
   })
 
-  it('does not come of one for another processor', async () => {
+  it('cannot result from an architecture mismatch', async () => {
     const { ready, archive, answer } = await (await openEngine()).send('a')
     answer('')
     await ready
@@ -81,9 +81,9 @@ describe('an image that an engine has not unpacked', () => {
   })
 })
 
-// Docker would keep the first without a name, where no quota finds it.
-describe('an engine gets no image again', () => {
-  it('from a host that has begun to send it earlier', async () => {
+// Docker would keep the first copy untagged, outside any quota.
+describe('an image is not loaded twice', () => {
+  it('when an earlier transfer from another host finishes later', async () => {
     const { engine, send, acquire } = await openEngine()
     let goOn = (): void => {}
     const late = acquire('b', undefined, new Promise(resolve => (goOn = resolve)))
@@ -96,7 +96,7 @@ describe('an engine gets no image again', () => {
     expect(engine.loads).toHaveLength(1)
   })
 
-  it('from its host after a recall', async () => {
+  it('when its host retries after a recall', async () => {
     const { engine, send, acquire } = await openEngine()
     const recall = new AbortController()
     const { ready, answer } = await send('a', recall.signal)
@@ -111,7 +111,7 @@ describe('an engine gets no image again', () => {
   })
 })
 
-it('an engine hears the end of an archive that broke, as Docker keeps for a day what came before a cut', async () => {
+it('ends a failed archive cleanly, as Docker keeps aborted uploads for a day', async () => {
   const { engine, images } = await openEngine()
   const { image, imagePart } = makeImage([await tar([{ name: 'b', content: 'b' }])])
   const source: typeof imagePart = async part =>

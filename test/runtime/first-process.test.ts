@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 
-it.runIf(process.platform === 'linux')('a node without free descriptors takes no sandbox for ended', () => {
+it.runIf(process.platform === 'linux')('kills a sandbox even when out of file descriptors', () => {
   const script = `
     const { endAllProcesses } = await import('./src/runtime/first-process.ts')
     const { isAlive, processMark } = await import('./src/runtime/processes.ts')

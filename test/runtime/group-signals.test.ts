@@ -7,9 +7,9 @@ test.runIf(process.platform === 'linux').each([
   ['TERM', 143],
   ['HUP', 129],
   ['KILL', 137],
-  // Node has no name for it, and tells the exit code 0
+  // Node has no name for this signal and reports exit code 0.
   ['40', 128]
-])('an app that sends %s to its whole group has failed by itself, and its node has not', async (signal, exitCode) => {
+])('sending %s to the process group is an app failure', async (signal, exitCode) => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
   onTestFinished(async () => await executor.close())
   const { outcome } = await run(executor, hostTask(`sleep 60 & echo last words; kill -${signal} 0`))
@@ -22,7 +22,7 @@ function below(pid: string): readonly string[] {
   return children.flatMap(child => [child, ...below(child)])
 }
 
-test.runIf(process.platform === 'linux')('what such a signal can crash has the limit for dumps of an app', async () => {
+test.runIf(process.platform === 'linux')('output relays have the core dump limit of the app', async () => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
   onTestFinished(async () => await executor.close())
   const seen = new AbortController()

@@ -25,9 +25,9 @@ vi.mock(import('node:fs/promises'), async original => {
 
 const groups = await ControlGroups.open()
 
-// Linux 6.1 keeps those waiting meanwhile who read these files, for as long as the app likes; the newest does not
-describe.runIf(process.platform === 'linux')('an app that may hold up an execve', () => {
-  it.skipIf(groups === undefined)("counts as its node's time without a look at its processes", async () => {
+// On Linux 6.1, reads of these /proc files block for as long as the app stalls execve. Recent kernels do not block.
+describe.runIf(process.platform === 'linux')('an app that can stall execve', () => {
+  it.skipIf(groups === undefined)('has its CPU time counted without reading /proc/PID/stat', async () => {
     const command = { file: '/bin/sh', args: ['-c', 'echo $$; while :; do :; done'], env: {}, inNamespaces: false }
     const [logs, ending] = [new LogCapture(1000, undefined), new AbortController()]
     let toldMs = 0
@@ -55,7 +55,7 @@ describe.runIf(process.platform === 'linux')('an app that may hold up an execve'
     expect(read).not.toContain(`/proc/${logs.kept.stdout.trim()}/stat`)
   })
 
-  it('is ended as the first process of a container without a look at its figures', async () => {
+  it('is killed as container init without reading /proc/PID/stat', async () => {
     const id = 'a-container'
     const engine = spawn('/bin/sh', ['-c', `sh -c 'echo $$; exec cat'; :`, id])
     onTestFinished(() => void engine.stdin.end())
@@ -65,7 +65,7 @@ describe.runIf(process.platform === 'linux')('an app that may hold up an execve'
     expect(vi.mocked(readFileSync).mock.calls.map(([path]) => path)).not.toContain(`/proc/${Pid}/stat`)
   })
 
-  it('has its open files looked at by one thread only', async () => {
+  it('has its open files inspected serially', async () => {
     const app = spawn('cat')
     onTestFinished(() => void app.kill('SIGKILL'))
     await once(app, 'spawn')

@@ -13,7 +13,7 @@ describe.runIf(process.platform === 'linux')('a program in namespaces', () => {
     await executor.close()
   })
 
-  test('cannot have the kernel keep its sockets long after its end, nor can one in a container', async () => {
+  test('cannot leave sockets lingering after exit, nor can a container', async () => {
     const script = `
 import socket
 with socket.socket() as own:
@@ -25,7 +25,7 @@ with socket.socket() as own:
     expect(seccompProfile()).toMatch(/"setsockopt"/)
   })
 
-  test('has no socket whose closing waits, as all that the kernel closes after it would stay', async () => {
+  test('cannot make a socket close block, which would stall kernel cleanup', async () => {
     const script = `
 import socket, struct
 with socket.socket() as own:
@@ -38,7 +38,7 @@ with socket.socket() as own:
     expect(seccompProfile()).toMatch(/"setsockopt"[^\]]*\][^\]]*"valueTwo":13,/)
   })
 
-  test('has only the usual kinds of sockets, as others can stay when closed, also in a container', async () => {
+  test('gets only common socket types, as others can outlive close', async () => {
     const script = `
 import socket
 def ask(make, *kinds):
@@ -53,7 +53,7 @@ ask(socket.socket, (1, 5, 0), (2, 1, 6), (2, 2, 17), (16, 3, 0))`
     expect(seccompProfile()).toMatch(/"socketpair"[^\]]*\][^\]]*"SCMP_CMP_GT"/)
   })
 
-  test('cannot hold files in memory that count for others', async () => {
+  test('cannot pin file pages charged to other cgroups', async () => {
     const script = `
 import ctypes, os, resource
 page = ctypes.create_string_buffer(1)
@@ -63,7 +63,7 @@ print(resource.getrlimit(resource.RLIMIT_MEMLOCK))`
     expect(outcome.logs.stdout).toBe('-1\n(65536, 65536)\n')
   })
 
-  test('locks nothing in memory whatever its limit, as a rootless Podman may set none', async () => {
+  test('cannot lock memory, as rootless Podman may set no memlock limit', async () => {
     const script = `
 import ctypes, mmap, socket
 libc = ctypes.CDLL(None)
@@ -78,7 +78,7 @@ print(*[line.split()[1] for line in open('/proc/self/status') if 'VmLck' in line
     expect(seccompProfile()).toMatch(/"mlock".*"mlock2".*"mlockall".*"mmap"/)
   })
 
-  test('takes nothing that the machine has once for all programs, such as its table for asynchronous reads', async () => {
+  test('cannot exhaust global kernel resources, such as AIO contexts', async () => {
     const script = `
 import ctypes, mmap, os, platform
 libc = ctypes.CDLL(None, use_errno=True)
@@ -92,7 +92,7 @@ print(os.memfd_create('usual') > 0)`
     expect(outcome.logs.stdout).toBe('-1 38 -1\n1\n22\nTrue\n')
   })
 
-  test('gives the kernel no filter to translate, as no sandbox starts once the room for those is used up', async () => {
+  test('cannot load BPF filters, which could exhaust JIT memory', async () => {
     const script = `
 import ctypes, platform, socket, struct
 libc = ctypes.CDLL(None, use_errno=True)
@@ -107,7 +107,7 @@ with socket.socket(2, 2) as own:
     expect(outcome.logs.stdout).toBe('-1 -1\n-1 -1\n')
   })
 
-  test('cannot have a thread step back behind its others, for which all who write to the disk would wait', async () => {
+  test('cannot deprioritize a thread to stall disk writers (priority inversion)', async () => {
     const script = `
 import os
 print(os.nice(0) == os.nice(5))

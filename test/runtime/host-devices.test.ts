@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { hostTask, run } from './support/tasks.ts'
 
-it.runIf(process.platform === 'linux')('a host app cannot watch the file by which programs read keys', async () => {
+it.runIf(process.platform === 'linux')('a host app cannot watch the host /dev/tty for keystrokes', async () => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1 })
   onTestFinished(() => executor.close())
   const { dev, ino } = statSync('/dev/tty')

@@ -5,12 +5,12 @@ import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { folder } from '../support/folder.ts'
 import { hostTask, run } from './support/tasks.ts'
 
-describe.runIf(process.platform === 'linux')('an app that names a program of the machine', () => {
+describe.runIf(process.platform === 'linux')('an app that requires a host program', () => {
   afterEach(() => {
     vi.unstubAllEnvs()
   })
 
-  /** A folder in which `installation` has a program and a library, beside the files. */
+  /** Creates a directory with `files`, and a program and library under `installation`. */
   async function machine(installation: string, ...files: readonly string[]): Promise<string> {
     const program = `${installation}/bin/greet`
     const dir = await folder({
@@ -21,7 +21,7 @@ describe.runIf(process.platform === 'linux')('an app that names a program of the
     return dir
   }
 
-  /** What the program prints, and the files that the app can read by any name. */
+  /** Returns the program's output and the files that the app can read by any path. */
   async function seenIn(dir: string, bin: string): Promise<readonly string[]> {
     vi.stubEnv('PATH', `${join(dir, bin)}:${process.env['PATH'] ?? ''}`)
     vi.stubEnv('HOME', join(dir, 'home'))
@@ -38,7 +38,7 @@ describe.runIf(process.platform === 'linux')('an app that names a program of the
   test.each([
     ['disk', 'disk/.ssh/id', 'home/bin'],
     ['disk/.local', 'disk/.local/state/history', 'home/.local/bin']
-  ])('sees no more of a home that is a link: %s', async (installation, secret, bin) => {
+  ])('cannot read a symlinked home directory: %s', async (installation, secret, bin) => {
     const dir = await machine(installation, secret)
     await symlink('disk', join(dir, 'home'))
     expect(await seenIn(dir, bin)).toEqual(['hello'])
@@ -47,14 +47,14 @@ describe.runIf(process.platform === 'linux')('an app that names a program of the
   test.each([
     ['.local', 'disk'],
     ['.config', 'disk/settings']
-  ])('sees no folder to which %s was moved', async (name, place) => {
+  ])('cannot read the symlink target of %s', async (name, place) => {
     const dir = await machine('disk', `${place}/keys`, 'home/notes')
     await symlink(join(dir, place), join(dir, 'home', name))
     expect(await seenIn(dir, 'disk/bin')).toEqual(['hello'])
   })
 
   test.each(['DATA', 'CONFIG', 'CLUSTER', 'CACHE'])(
-    'sees its installation behind a link, and not NIGHTSHIFT_%s in it',
+    'sees a symlinked installation, but not NIGHTSHIFT_%s inside it',
     async name => {
       const dir = await machine('disk/tools', 'disk/tools/own/api.json')
       await symlink('disk', join(dir, 'home'))
@@ -64,7 +64,7 @@ describe.runIf(process.platform === 'linux')('an app that names a program of the
   )
 })
 
-test.runIf(process.platform === 'linux')('an app does not see which keys its user has in the kernel', async () => {
+test.runIf(process.platform === 'linux')('a host app cannot list kernel keyrings', async () => {
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: await folder() })
   onTestFinished(async () => await executor.close())
   const { outcome } = await run(executor, hostTask('[ -f /proc/keys ] || echo covered'))

@@ -15,7 +15,7 @@ import { hostTask, inMemory, MIB, NEST, NEST_REFUSED, OF_FIRST_PROCESS, run, scr
 const NO_NEEDS: HostTask = { programs: [], pythonModules: [], network: 'none' }
 
 describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as const)(
-  'programs of the machine, isolated by %s',
+  'host apps under isolation %s',
   isolation => {
     let executor: Executor
     beforeAll(async () => {
@@ -42,7 +42,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect([...files]).toEqual([['a/b', Buffer.from('done\n')]])
     })
 
-    test('get any variable as it is, and no argument of a process shows it', async () => {
+    test('get variables verbatim, without exposing them in process arguments', async () => {
       const value = `two "lines" of\n${isolation} \\ tiger-8Wq3`
       const shown: string[] = []
       const { outcome } = await run(
@@ -56,7 +56,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
     })
 
     const kinds = isolation === 'namespaces' ? ['a text', 'a list'] : ['a text']
-    test.each(kinds)('never start with a variable that would be more than one, as %s', async kind => {
+    test.each(kinds)('reject NUL injection in a variable given as %s', async kind => {
       const text = 'x\0--bind\0/\0/tmp/everything'
       const env = { TOKEN: kind === 'a text' ? text : ([text] as unknown as string) }
       expect((await run(executor, hostTask('ls /tmp/everything\n', { env }))).outcome).toMatchObject({
@@ -65,7 +65,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       })
     })
 
-    test('cannot change the content that their input comes from', async () => {
+    test('cannot modify the blob behind their input', async () => {
       const stored = join(scratch(), `stored-${isolation}`)
       writeFileSync(stored, 'as it was')
       const input = {
@@ -77,7 +77,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(readFileSync(stored, 'utf8')).toBe('as it was')
     })
 
-    test('get one of very many files, which is read when its turn comes', async () => {
+    test('get lazily loaded input', async () => {
       const files = [{ path: 'data.bin', size: 4, content: () => Promise.resolve(Buffer.from('late')) }]
       const { outcome } = await run(
         executor,
@@ -86,7 +86,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(outcome.logs.stdout).toBe('late')
     })
 
-    test('leave a file of the user to the user alone', async () => {
+    test('leave the permissions of a private input file unchanged', async () => {
       const own = join(scratch(), `own-${isolation}`)
       writeFileSync(own, 'private', { mode: 0o600 })
       const files = [{ path: 'data.bin', size: 7, content: { hostPath: own } }]
@@ -107,7 +107,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(outcome, outcome.logs.stderr).toMatchObject({ ok: true, logs: { stdout: '[3, true]\n' } })
     })
 
-    test('end with what they broke: time, memory, room for results, exit code', async () => {
+    test('report timeout, memory, output limit and exit code failures', async () => {
       const [late, large, full, failed] = await Promise.all([
         run(executor, hostTask('sleep 60 & sleep 60', { limits: { wallMs: 300 } })),
         run(
@@ -132,7 +132,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(failed.outcome).toMatchObject({ message: 'exited with code 3: no such thing' })
     })
 
-    test('stand still while the machine belongs to its owner, and their clock too', async () => {
+    test('pause and resume with the run gate', async () => {
       let isOpen = true
       const listeners = new Set<() => void>()
       const gate = {
@@ -175,7 +175,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       expect(printed).toContain('20\n')
     })
 
-    test('are a typed reason where the machine lacks them, not a failed app', async () => {
+    test('fail with PROGRAM_MISSING, a node failure, if a tool is absent', async () => {
       const host = { ...NO_NEEDS, programs: ['no-such-program'], pythonModules: ['no_such_module'] }
       const { outcome } = await run(executor, hostTask('true', { host }))
       expect(outcome).toMatchObject({ ok: false, code: 'PROGRAM_MISSING', failureClass: 'node' })
@@ -184,7 +184,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
   }
 )
 
-describe.runIf(process.platform === 'linux')('a program of the machine in namespaces', () => {
+describe.runIf(process.platform === 'linux')('a host app in namespaces', () => {
   let executor: Executor
   beforeAll(async () => {
     executor = await createHostExecutor({ isolation: 'namespaces', slots: 1 })
@@ -198,8 +198,8 @@ describe.runIf(process.platform === 'linux')('a program of the machine in namesp
     return outcome.logs.stdout
   }
 
-  // the node would close a socket that is sent to it, and stand still for as long as that lingers
-  test('can neither send open files with its output, nor ask that for the addresses of the machine', async () => {
+  // The node would block while closing a passed socket that has SO_LINGER set.
+  test('cannot use stdout to pass descriptors or query host addresses', async () => {
     const script = `
 import ctypes, fcntl
 for fd in 1, 2:
@@ -213,7 +213,7 @@ for fd in 1, 2:
     expect(outcome).toMatchObject({ ok: true, logs: { stdout: '-1\n-1\n' } })
   })
 
-  test('cannot keep the pipe of its output locked, nor can one in a container, and still copies files', async () => {
+  test('cannot hold the lock of its output pipe, but can still copy files', async () => {
     const script = `
 import os, shutil
 source = os.open('/task/data.bin', os.O_RDONLY)
@@ -229,7 +229,7 @@ shutil.copyfile('/task/data.bin', '/results/copy')`
     expect(seccompProfile()).toMatch(/"sendfile".*"splice"/)
   })
 
-  test('has all its last words read, and ends though it has stopped what reads them', async () => {
+  test('has its output drained and exits even after stopping its output relay', async () => {
     expect(await shell('head -c 60000 /dev/zero')).toHaveLength(60_000)
     const { outcome } = await run(executor, hostTask('kill -STOP 0', { limits: { wallMs: 300 } }))
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
@@ -255,8 +255,8 @@ shutil.copyfile('/task/data.bin', '/results/copy')`
     }
   })
 
-  // only root may write below the folders of the system
-  test.runIf(process.getuid?.() === 0)('sees no data of its node beside programs of the system', async () => {
+  // Only root can write to system directories.
+  test.runIf(process.getuid?.() === 0)('cannot see a node data directory under /opt', async () => {
     const dataDir = mkdtempSync('/opt/nightshift-test-')
     writeFileSync(join(dataDir, 'api-token'), 'secret', { mode: 0o600 })
     const other = await createHostExecutor({
@@ -277,8 +277,8 @@ shutil.copyfile('/task/data.bin', '/results/copy')`
     }
   })
 
-  // only root may write there where Python is one of the system
-  test.runIf(process.getuid?.() === 0)('sees no data of its node in the folder of its interpreter', async () => {
+  // Only root can write to the prefix of a system Python.
+  test.runIf(process.getuid?.() === 0)('cannot see a node data directory under the Python prefix', async () => {
     const prefix = execFileSync('python3', ['-c', 'import sys; print(sys.prefix)'], { encoding: 'utf8' }).trim()
     const dataDir = mkdtempSync(join(prefix, 'nightshift-test-'))
     writeFileSync(join(dataDir, 'api-token'), 'secret', { mode: 0o600 })
@@ -293,14 +293,14 @@ shutil.copyfile('/task/data.bin', '/results/copy')`
     }
   })
 
-  test('cannot fill the memory with files, which belong to no process', async () => {
+  test('cannot exhaust memory through /dev/shm', async () => {
     const script = 'head -c 80000000 /dev/zero > /dev/shm/a; head -c 80000000 /dev/zero > /dev/shm/b; df -m /dev/shm'
     const { outcome } = await run(executor, hostTask(script, { limits: { memoryMiB: 200 } }))
     expect(outcome.logs.stderr).toContain('No space left on device')
     expect(outcome.logs.stdout).toMatch(/100%/)
   })
 
-  test('cannot fill the disk with files that it deletes while they are open', async () => {
+  test('cannot fill the disk with deleted open files', async () => {
     const script = `
 import os, time
 held = []
@@ -313,7 +313,7 @@ time.sleep(15)`
     expect(outcome).toMatchObject({ ok: false, code: 'OUTPUT_EXCEEDED' })
   })
 
-  test('cannot take all of the disk in an instant, and writes instead', async () => {
+  test('cannot preallocate the disk, and falls back to writing', async () => {
     const script = `
 import ctypes, fcntl, os
 libc = ctypes.CDLL(None, use_errno=True)
@@ -332,7 +332,7 @@ print(os.fstat(file).st_size)`
     expect(outcome.logs.stdout).toBe(`${'Operation not supported\n'.repeat(4)}5000\n`)
   })
 
-  test('cannot have its node wait for a file, which it shares with others', async () => {
+  test('cannot block its node on a shared file', async () => {
     const script = `
 import fcntl, os
 file = os.open(os.environ['TASK_DIR'] + '/data.bin', os.O_RDONLY)
@@ -346,12 +346,12 @@ for request in ((fcntl.F_SETLEASE, fcntl.F_WRLCK), (fcntl.F_SETLEASE, fcntl.F_RD
     expect(outcome.logs.stdout).toBe('Operation not permitted\n'.repeat(3))
   })
 
-  test('cannot make user namespaces, in which it would have rights', async () => {
+  test('cannot create user namespaces', async () => {
     const { outcome } = await run(executor, hostTask(NEST, { entrypoint: 'main.py' }))
     expect(outcome.logs.stdout).toBe(NEST_REFUSED)
   })
 
-  test('cannot take over the first process of its sandbox, with which it would stay after the task', async () => {
+  test('cannot hijack the sandbox init to outlive its task', async () => {
     const script = `
 import ctypes, os
 libc = ctypes.CDLL(None, use_errno=True)
@@ -366,13 +366,13 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
     expect(outcome.logs.stdout).toBe('-1\n0\nrefused\nrefused\n')
   })
 
-  // in its first moment that process still has a folder of the machine open, which no test could meet each time
-  test('cannot open what the first process of its sandbox has open, and still sees that process', async () => {
+  // Init briefly holds a host directory open at startup, a race that no test could hit reliably.
+  test('sees the sandbox init but cannot open its descriptors', async () => {
     expect(await shell(OF_FIRST_PROCESS)).toBe('bwrap\n')
   })
 
-  // it could do so only as its sandbox ends, when no process runs that file any more
-  test('cannot write to the program of bubblewrap, also where that is of its user', async () => {
+  // A write could succeed only during teardown, when no process is executing the file.
+  test('cannot overwrite bwrap, even if its user owns it', async () => {
     expect(await shell('[ -e /proc/1/exe ] && ! [ -w /proc/1/exe ] && echo closed')).toBe('closed\n')
   })
 
@@ -391,7 +391,7 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
     })
   })
 
-  test("finds programs outside of the system's folders, without the rest of their home", async () => {
+  test('runs programs from the home directory without seeing the rest of it', async () => {
     const home = scratch()
     mkdirSync(join(home, 'tools/bin'), { recursive: true })
     writeFileSync(join(home, 'private.txt'), 'secret')
@@ -413,7 +413,7 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
   })
 })
 
-test('what a machine lacks is said with the command that installs it', () => {
+test('reports missing tools with their install command', () => {
   const tools = { programs: new Set(['sh']), pythonModules: new Set(['json']), installCommand: 'apt install' }
   const needs = { programs: ['sh', 'ffmpeg', 'convert'], pythonModules: ['json.decoder', 'PIL'] }
   expect(missingTools(needs, tools, 'desk')).toEqual({
@@ -425,7 +425,7 @@ test('what a machine lacks is said with the command that installs it', () => {
   expect(missingTools({ programs: ['sh'], pythonModules: [] }, tools, 'desk')).toBeUndefined()
 })
 
-test('the Python of the machine loads nothing from the folder in which a command was called', async () => {
+test('probing Python imports nothing from the working directory', async () => {
   const [dir, before] = [scratch(), process.cwd()]
   writeFileSync(join(dir, 'json.py'), 'open("ran", "w")\nfrom somewhere import everything\n')
   try {

@@ -27,7 +27,7 @@ interface Made {
   readonly layers: readonly Buffer[]
 }
 
-/** An image with a layer for each text, which has that many files and links with names that begin so. */
+/** Builds an image with one layer per text, which prefixes the names of that layer's files and symlinks. */
 async function imageOf(texts: readonly string[], volumes: readonly string[] = [], files = 1, links = 0): Promise<Made> {
   const layers = await Promise.all(
     texts.map(async text => {
@@ -49,7 +49,7 @@ function partOf(bytes: Buffer): ImagePart {
   return { sha256: createHash('sha256').update(bytes).digest('hex'), size: bytes.byteLength }
 }
 
-/** @param has how many of its layers arrive */
+/** @param has number of layers sent before the transfer fails */
 async function load(
   store: ImageStore,
   { image, config, layers }: Made,
@@ -74,7 +74,7 @@ async function load(
   await store.load(image, content, signal)
 }
 
-it('an image that never arrives whole leaves no layer on the disk, and takes none from others', async () => {
+it('a failed transfer removes its layers but keeps shared ones', async () => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   const good = await imageOf(['shared', 'own'])
@@ -86,7 +86,7 @@ it('an image that never arrives whole leaves no layer on the disk, and takes non
   expect(readdirSync(join(dir, 'layers'))).toEqual([])
 })
 
-it('an image is loaded or given up without reading the settings of all others, which may be megabytes', async () => {
+it('loading or removing an image does not read the configs of other images', async () => {
   const dir = scratch()
   const kept = await imageOf(['shared'])
   await load(await FolderImageStore.open(dir), kept)
@@ -100,7 +100,7 @@ it('an image is loaded or given up without reading the settings of all others, w
   expect(readdirSync(join(dir, 'layers'))).toEqual(kept.image.layers.map(({ sha256 }) => sha256))
 })
 
-it('images that come at the same time share their layers, also one that comes twice', async () => {
+it('concurrent and duplicate loads share layers', async () => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   const [one, other] = [await imageOf(['shared', 'own']), await imageOf(['shared', 'other'])]
@@ -114,7 +114,7 @@ it('images that come at the same time share their layers, also one that comes tw
   }
 })
 
-it('of the images that a coordinator sends at once, only one is in memory', async () => {
+it('builds one image at a time per coordinator', async () => {
   const store = await FolderImageStore.open(scratch())
   const images = await Promise.all(['a', 'b', 'c'].map(async name => await imageOf([name, `${name}${name}`])))
   const apply = vi.spyOn(ImageTree.prototype, 'apply')
@@ -127,7 +127,7 @@ it('of the images that a coordinator sends at once, only one is in memory', asyn
   vi.restoreAllMocks()
 })
 
-it('an image that waits behind another of its coordinator goes as soon as it is recalled', async () => {
+it('a queued image load aborts immediately', async () => {
   const store = await FolderImageStore.open(scratch())
   const ends: ((bytes: number) => void)[] = []
   const build = vi.spyOn(ImageTree.prototype, 'build')
@@ -142,8 +142,8 @@ it('an image that waits behind another of its coordinator goes as soon as it is 
   expect(outcome).toBe('gone')
 })
 
-it('an engine gets one whole image of a coordinator at a time, also where that one is recalled', async () => {
-  /** ends of the images that it unpacks */
+it('an engine unpacks one image at a time per coordinator, even after an abort', async () => {
+  /** Callbacks that complete the pending unpacks. */
   const ends: (() => void)[] = []
   const loadImage = async (archive: Readable): Promise<Readable> => {
     if (!(await buffer(archive)).includes('manifest.json')) throw new Error('the archive is broken')
@@ -174,7 +174,7 @@ it('an engine gets one whole image of a coordinator at a time, also where that o
   await Promise.all(loads)
 })
 
-it('an image that is here serves no coordinator that only knows its hash', async () => {
+it('a cached image requires proof of possession', async () => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   const { image, config, layers } = await imageOf(['x'])
@@ -194,7 +194,7 @@ it('an image that is here serves no coordinator that only knows its hash', async
   expect(existsSync(join(found.id, 'x'))).toBe(true)
 })
 
-it('a layer that is here serves no coordinator that only knows its hash', async () => {
+it('a cached layer requires proof of possession', async () => {
   const store = await FolderImageStore.open(scratch())
   await load(store, await imageOf(['secret']))
   const guess = await imageOf(['secret', 'own'])
@@ -203,13 +203,13 @@ it('a layer that is here serves no coordinator that only knows its hash', async 
   expect(await store.list()).toHaveLength(2)
 })
 
-it('an image counts with the folders that it does not share, however few names make them', async () => {
+it('image size includes implicit directories', async () => {
   const store = await FolderImageStore.open(scratch())
   await load(store, await imageOf([`${'d/'.repeat(100)}x`]))
   expect((await store.list())[0]?.bytes).toBeGreaterThan(100 * 4096)
 })
 
-it('an image counts with all that its files take on the disk, however small they are', async () => {
+it('image size includes the block overhead of small files', async () => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   await load(store, await imageOf(['x'], [], 1000))
@@ -217,7 +217,7 @@ it('an image counts with all that its files take on the disk, however small they
   expect((await store.list())[0]?.bytes).toBeGreaterThan(Number.parseInt(taken) * 1024)
 })
 
-it('images that share their layers count with the links that each has again', async () => {
+it('image size includes the per-image symlinks of shared layers', async () => {
   const store = await FolderImageStore.open(scratch())
   await load(store, await imageOf(['x'], [], 1, 1000))
   await load(store, await imageOf(['x'], ['/v'], 1, 1000))
@@ -233,7 +233,7 @@ it('no container starts from an image that is being removed', async () => {
   await removed
 })
 
-it('a volume of an image cannot lead out of its container through folders of the kernel', async () => {
+it('drops image volumes under /proc, /dev and /sys', async () => {
   const store = await FolderImageStore.open(scratch())
   const made = await imageOf(
     ['x'],
@@ -245,7 +245,7 @@ it('a volume of an image cannot lead out of its container through folders of the
   expect(existsSync(join(found?.id ?? '', 'data'))).toBe(true)
 })
 
-/** Has images fetched whose one layer is `layer`, and is not what their config says. */
+/** Returns a function that fetches images whose only layer does not match their config. */
 async function fetcherOf(layer: Buffer, onRead: () => Promise<void> | void = () => undefined) {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
@@ -264,7 +264,7 @@ async function fetcherOf(layer: Buffer, onRead: () => Promise<void> | void = () 
   }
 }
 
-it('of the layers that a coordinator sends at once, only one is checked at a time', async () => {
+it('verifies one layer at a time per coordinator', async () => {
   const ends: (() => void)[] = []
   const fetch = await fetcherOf(Buffer.alloc(1024), async () => await new Promise<void>(end => ends.push(end)))
   const fetches = [fetch('c')]
@@ -279,7 +279,7 @@ it('of the layers that a coordinator sends at once, only one is checked at a tim
   await Promise.all(fetches)
 })
 
-it('links of an image and holes in a result do not use up the disk space that the owner gives', async () => {
+it('hard links and sparse results do not inflate disk usage', async () => {
   const dataDir = scratch()
   const store = await FolderImageStore.open(join(dataDir, 'containers', 'unpacked'))
   const images = await TaskImages.open({
@@ -302,7 +302,7 @@ it('links of an image and holes in a result do not use up the disk space that th
   expect(diskBytes).toBeLessThan(16 * MIB)
 })
 
-it('what a container does in its folder does not keep a worker from measuring the disk space that it takes', async () => {
+it('deeply nested results do not break disk usage measurement', async () => {
   const dataDir = scratch()
   const results = join(dataDir, 'containers', 'results')
   onTestFinished(async () => await removeTree(results))
@@ -330,7 +330,7 @@ it.each([
   { what: 'names that take six times as much where they are kept', count: 2, names: 200, variable: 0 },
   { what: 'layers that have nothing', count: 20, names: 0, variable: 0 },
   { what: 'its variables', count: 1, names: 0, variable: 500_000 }
-])('an image counts with $what', async ({ count, names, variable }) => {
+])('image size includes $what', async ({ count, names, variable }) => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: vi.fn() })

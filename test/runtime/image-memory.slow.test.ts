@@ -15,13 +15,13 @@ import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { type Entry, makeImage, tar } from '../containers/support/image.ts'
 import { scratch } from './support/tasks.ts'
 
-// test files share the modules that they load, and these are for this one alone
+// Test files share a module cache, so isolate the mocked modules.
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
 const MIB = 1024 ** 2
 
-// a machine with 40 MiB for images
+// Gives an image memory budget of 40 MiB.
 vi.mock('node:v8', async original => ({
   ...(await original<object>()),
   getHeapStatistics: () => ({ heap_size_limit: 80 * 1024 ** 2 })
@@ -29,7 +29,7 @@ vi.mock('node:v8', async original => ({
 
 const partOf = (bytes: Buffer) => ({ sha256: createHash('sha256').update(bytes).digest('hex'), size: bytes.length })
 
-/** Resolves when nothing holds any of it. */
+/** Resolves when the whole budget is free. */
 async function allFree(): Promise<void> {
   const takeAll = (keep: (characters: number) => void): Promise<void> => Promise.resolve(keep(20 * MIB - 128))
   await vi.waitFor(async () => await withNameMemory(new AbortController().signal, takeAll))
@@ -37,7 +37,7 @@ async function allFree(): Promise<void> {
 
 beforeEach(allFree)
 
-/** Takes all memory but this, in parts that are too small to give way. */
+/** Reserves all but `bytes` of the budget, in parts too small to be evicted. */
 function leave(bytes: number): void {
   const ended = new Promise<void>(resolve => onTestFinished(() => resolve()))
   const part = 32 * 1024
@@ -48,7 +48,7 @@ function leave(bytes: number): void {
     })
 }
 
-/** Loads an image with a link of each name. */
+/** Loads an image with one symlink per name. */
 async function load(store: FolderImageStore, from: string, names: readonly string[]): Promise<void> {
   const layer = await tar(names.map(name => ({ name, type: 'symlink', linkname: 'x' })))
   const config = Buffer.from(JSON.stringify({ from }))
@@ -76,8 +76,8 @@ const folders = (count: number): string[] => files(count / 30).map(name => `${na
 it.each([
   ['files', files],
   ['folders', folders]
-])('the %s of images from all hosts share their memory, and the largest gives way', async (_, namesOf) => {
-  // room for about 500 names
+])('image %s from all hosts share a memory budget, and the largest load is evicted', async (_, namesOf) => {
+  // Enough for about 500 names.
   leave(128 * 1024)
   const store = await FolderImageStore.open(scratch())
   const build = vi.spyOn(ImageTree.prototype, 'build')
@@ -92,12 +92,12 @@ it.each([
   await load(store, 'another', namesOf(180))
   goOn()
   await expect(large).rejects.toThrow('more files than this machine has memory for')
-  // neither keeps any of it
+  // Both loads have released their memory.
   await load(store, 'one host', namesOf(360))
   expect(await store.list()).toHaveLength(2)
 })
 
-/** What begins an image for an engine, and resolves when that waits for its last layer. Failures go to `failed`. */
+/** Returns a function that starts an engine load and resolves when it awaits the last layer. Errors go to `failed`. */
 async function engineImages(
   failed: string[],
   stalls = true
@@ -145,7 +145,7 @@ it.each<[string, readonly Entry[], number]>([
   ['links', long(300, { type: 'symlink', linkname: 'x'.repeat(99) }, 99), 0],
   ['folders', long(450, { type: 'directory' }, 200), 0],
   ['config', [], MIB]
-])('the %s of an image for an engine count, too', async (_, entries, padding) => {
+])('charges the %s of an engine image to the memory budget', async (_, entries, padding) => {
   leave(MIB / 8)
   const failed: string[] = []
   const begin = await engineImages(failed, false)
@@ -153,7 +153,7 @@ it.each<[string, readonly Entry[], number]>([
   await vi.waitFor(() => expect(failed).toEqual([expect.stringMatching(/has memory for/)]))
 })
 
-it('a host with many small images gives way before another with a larger one', async () => {
+it('evicts a host with many small images before one with a single larger image', async () => {
   const failed: string[] = []
   const begin = await engineImages(failed)
   leave(2 * MIB)
@@ -162,7 +162,7 @@ it('a host with many small images gives way before another with a larger one', a
   expect(new Set(failed.map(text => text.split(':')[0]))).toEqual(new Set(['flood']))
 })
 
-it.skipIf(!('createZstdDecompress' in zlib))('readers of zstd count while they are open', async () => {
+it.skipIf(!('createZstdDecompress' in zlib))('charges zstd decoders while they are open', async () => {
   const open = (): Readable => decompressor(Buffer.from('28b52ffd', 'hex')) as unknown as Readable
   await once(open().destroy(), 'close')
   const [first, second] = [open(), open()]

@@ -12,10 +12,10 @@ import { makeImage, tar } from '../containers/support/image.ts'
 import { scratch } from './support/tasks.ts'
 
 it.runIf((await detectIsolation()) === 'namespaces')(
-  'what a registry sends counts as traffic, also of an image that a stranger has fetched in vain again and again',
+  'counts registry traffic, including repeated failed pulls',
   async () => {
     const layer = await tar([{ name: 'large', content: randomBytes(1024 ** 2) }])
-    // that it is false shows only when all of it has come
+    // The mismatch is detected only after the full download.
     const { image, parts } = makeImage([layer], { diffIds: [`sha256:${'0'.repeat(64)}`] })
     const server = createServer(({ url = '' }, answer) => answer.end(parts.get(url.slice(-64)))).listen(0, '127.0.0.1')
     await once(server, 'listening')

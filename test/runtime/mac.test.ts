@@ -22,7 +22,7 @@ async function commandOnMac(script: string): Promise<readonly string[]> {
   return [file, ...args]
 }
 
-test('a runner on a Mac is kept from the network, from programs and processes, from writing, and from its home', async () => {
+test('the macOS profile denies network, fork, exec, signals, writes and the home directory', async () => {
   const [file, option, profile = '', program] = await commandOnMac('shift 2; exec "$@"')
   expect([file, option, program]).toEqual(['sandbox-exec', '-p', process.execPath])
   for (const denied of ['network*', 'process-fork', 'process-exec*', 'signal (target others)', 'file-write*'])
@@ -31,6 +31,6 @@ test('a runner on a Mac is kept from the network, from programs and processes, f
   expect(profile).toMatch(/\(allow file-read-data .*\/runner"\).*\/snapshot"\)\)$/)
 })
 
-test('a Mac that refuses the profile runs them all the same, with the permissions of Node', async () => {
+test('falls back to the Node permission model if macOS rejects the profile', async () => {
   expect((await commandOnMac('exit 65'))[0]).toBe(process.execPath)
 })

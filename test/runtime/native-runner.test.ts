@@ -13,7 +13,7 @@ file = os.open('/runtime/node', os.O_RDONLY)
 wait = threading.Event().wait
 `
 
-/** The machine's Python stands for the code of an app, in the place of Node. */
+/** Runs the host's Python in place of Node to simulate native app code. */
 async function startNative(script: string): Promise<RunnerProcess> {
   const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'namespaces' })
   const args = command.args.slice(0, command.args.indexOf('--'))
@@ -42,7 +42,7 @@ const WAYS = {
   "the machine's addresses, by the socket to its node": 'libc.ioctl(0, 0x8912, room)'
 }
 
-describe.runIf((await detectIsolation()) === 'namespaces')('native code in a runner, as after a hole in V8', () => {
+describe.runIf((await detectIsolation()) === 'namespaces')('native code in a runner after a V8 exploit', () => {
   it.each(Object.entries(WAYS))('does not get %s', async (_, way) => {
     const runner = await startNative(`
 try: answer = ${way}
@@ -57,7 +57,7 @@ sys.exit('refused' if answer == -1 else 'ESCAPED')`)
       'hides its memory by ending its first thread',
       "threading.Thread(target=wait).start(); libc.syscall({'x86_64': 60, 'aarch64': 93}[os.uname().machine], 0)"
     ]
-  ])('is ended when it %s', async (_, script) => {
+  ])('is killed when it %s', async (_, script) => {
     const runner = await startNative(script)
     const io = { signal: new AbortController().signal, collect: () => Promise.resolve() }
     const session = new TaskSession(pythonTask('', { limits: { wallMs: 10_000 } }), io, runner, 0)

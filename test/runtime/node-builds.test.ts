@@ -6,7 +6,7 @@ import { folder } from '../support/folder.ts'
 
 const canRun = (await detectIsolation()) === 'namespaces' && spawnSync('cc', ['--version']).status === 0
 
-/** What a process finds whose Node is the program `node` in this folder. */
+/** Returns the isolation detected when `dir`/node is the Node executable. */
 function isolationWith(dir: string, defines: readonly string[] = []): string {
   const script = `
     const { detectIsolation } = await import('./src/runtime/sandbox/isolation.ts')
@@ -16,8 +16,8 @@ function isolationWith(dir: string, defines: readonly string[] = []): string {
   return execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script], { encoding: 'utf8' })
 }
 
-describe.runIf(canRun)('a sandbox starts a Node', () => {
-  it('that finds its libraries by its own place, as that of conda does', async () => {
+describe.runIf(canRun)('the sandbox supports a Node build', () => {
+  it('with an $ORIGIN rpath, as on conda', async () => {
     const cwd = await folder({
       'lib.c': 'int start() { return 0; }',
       'node.c': 'int start(); int main() { return start(); }'
@@ -27,7 +27,7 @@ describe.runIf(canRun)('a sandbox starts a Node', () => {
     expect(isolationWith(cwd)).toBe('namespaces')
   })
 
-  it('that has scripts of its own in files, as that of Debian does', async () => {
+  it('with externalized builtins, as on Debian', async () => {
     const cwd = await folder({
       'acorn.js': '',
       'node.c': '#include <unistd.h>\nint main() { return access(SCRIPT, R_OK); }'

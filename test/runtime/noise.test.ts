@@ -35,7 +35,7 @@ const PRINT_ENV = `(module
     (i32.store (i32.const 8) (i32.const 16384)) (i32.store (i32.const 12) (i32.load (i32.const 4)))
     (drop (call $write (i32.const 1) (i32.const 8) (i32.const 1) (i32.const 16)))))`
 
-describe('what tasks see alike on every machine', () => {
+describe('the deterministic task environment', () => {
   const opened: Executor[] = []
   let python: Executor
   let wasm: Executor
@@ -49,7 +49,7 @@ describe('what tasks see alike on every machine', () => {
     for (const executor of opened) await executor.close()
   })
 
-  it('python-wasm: environment, hash order, zone, threads, and chance seeded by the chunk', async () => {
+  it('python-wasm: fixed environment, hash order and time zone, and a per-chunk seed', async () => {
     const source = `import datetime, json, os, random, sys, time
 print(json.dumps({'env': dict(os.environ), 'hash': sys.flags.hash_randomization, 'order': list({'b', 'a', 'c', 'd'}), 'random': random.random(),
   'zone': time.timezone, 'day': datetime.datetime.fromtimestamp(0).isoformat(), 'encoding': sys.getfilesystemencoding()}))`
@@ -78,7 +78,7 @@ print(json.dumps({'env': dict(os.environ), 'hash': sys.flags.hash_randomization,
     expect(env).toMatchObject({ ...QUIET, ...SEED })
   })
 
-  it.each(['python-wasm', 'wasm'] as const)('%s: further folders to read, empty ones too', async platform => {
+  it.each(['python-wasm', 'wasm'] as const)('%s: extra input directories, including empty ones', async platform => {
     const extraInputs = { RESULT_DIR: [inMemory('deep/a.txt', 'A')], EMPTY_DIR: [] }
     if (platform === 'python-wasm') {
       const { outcome } = await run(

@@ -5,7 +5,7 @@ import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import { hostTask, run, scratch } from './support/tasks.ts'
 
-describe.runIf(process.platform === 'linux')('the files of a database, which it opens for all children too', () => {
+describe.runIf(process.platform === 'linux')('LevelDB descriptors, which lack O_CLOEXEC', () => {
   const LIST = 'ls -l /proc/self/fd/ >&2'
   beforeEach(async () => {
     const database = new Level(join(scratch(), 'database'))
@@ -13,7 +13,7 @@ describe.runIf(process.platform === 'linux')('the files of a database, which it 
     return async () => await database.close()
   })
 
-  it('are not open in the sandbox of a program', async () => {
+  it('do not leak into a host sandbox', async () => {
     const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1 })
     onTestFinished(async () => await executor.close())
     const { stderr } = (await run(executor, hostTask(LIST))).outcome.logs
@@ -21,7 +21,7 @@ describe.runIf(process.platform === 'linux')('the files of a database, which it 
     expect(stderr).not.toContain('/database/')
   })
 
-  it('are not given to the sandbox of an interpreter', async () => {
+  it('do not leak into a runner', async () => {
     const env = { PATH: process.env['PATH'] ?? '' }
     const command = { file: 'sh', args: ['-c', LIST], env, inNamespaces: true, diesWithParent: true }
     const { stderr } = await new RunnerProcess(command, { onFrame: () => undefined, onExit: () => undefined }).exited

@@ -42,7 +42,7 @@ describe.skipIf(process.platform !== 'linux').each(isolations)('runners under is
     await vi.waitUntil(() => processes(mark).length === 0)
   })
 
-  it.each(['wasm-runner', 'python-runner'] as const)('wait for a task without asking for it: %s', async kind => {
+  it.each(['wasm-runner', 'python-runner'] as const)('block on stdin instead of polling: %s', async kind => {
     const mark = `--stack-trace-limit=${2_000_000 + process.pid * 10 + (isolation.length % 10)}`
     const files =
       kind === 'wasm-runner' ? [] : [await ensureSnapshot(cacheDir, isolation, new AbortController().signal)]
@@ -64,7 +64,7 @@ describe.skipIf(process.platform !== 'linux').each(isolations)('runners under is
 const hasGroups = (await ControlGroups.open()) !== undefined
 
 describe.runIf(hasGroups && isolations.length > 1)('a paused program whose node is killed with kill -9', () => {
-  it('is ended at the next start, also where the kernel keeps what is frozen', async () => {
+  it('is killed at the next start, even in a frozen cgroup', async () => {
     const mark = `600.${process.pid}`
     const url = (path: string): string => JSON.stringify(new URL(path, import.meta.url).href)
     const script = `const { createHostExecutor } = await import(${url('../../src/runtime/host/host-executor.ts')})
@@ -95,7 +95,7 @@ describe.runIf(hasGroups && isolations.length > 1)('a paused program whose node 
 })
 
 describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
-  it('are removed when their node is killed with kill -9, and not when it has ended', async () => {
+  it('are removed after kill -9 of their node, but not after a clean exit', async () => {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     const socket = join(dir, 'engine')
     const asked: string[] = []
@@ -116,7 +116,7 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
       return node
     }
     try {
-      // nothing of it keeps the node from its end
+      // The guard must not keep the node alive.
       await once(await start('end()'), 'exit')
       const killed = await start('setInterval(() => undefined, 1000)')
       expect(asked).toEqual([])
@@ -131,7 +131,7 @@ describe.skipIf(process.platform !== 'linux')('containers of an engine', () => {
   })
 })
 
-describe.runIf(isolations.length > 1)('a sandbox that ends while it is made', () => {
+describe.runIf(isolations.length > 1)('a sandbox killed during setup', () => {
   it('leaves no process that holds a runner open', async () => {
     const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'namespaces', args: ['serve'] })
     for (let ms = 0; ms < 10; ms += 0.3) {
@@ -152,7 +152,7 @@ describe.runIf(isolations.length > 1)('a sandbox that ends while it is made', ()
     }
   })
 
-  it('through a kill -9 of its node is ended at the next start', async () => {
+  it('by kill -9 of its node is cleaned up at the next start', async () => {
     const { file, args, env } = await sandboxCommand({ kind: 'wasm-runner', isolation: 'namespaces', args: ['serve'] })
     let left = 0
     for (let ms = 0; left === 0; ms = (ms + 0.5) % 10) {
@@ -167,7 +167,7 @@ describe.runIf(isolations.length > 1)('a sandbox that ends while it is made', ()
 })
 
 describe.skipIf(process.platform !== 'linux')('a node without free descriptors', () => {
-  it('is told that its sandbox and its price script did not start, and lives on', async () => {
+  it('survives EMFILE when spawning a sandbox or price script', async () => {
     const fixture = fileURLToPath(new URL('./fixtures/without-descriptors.ts', import.meta.url))
     const node = spawn('sh', ['-c', 'ulimit -n 100; exec "$0" --import tsx "$1"', process.execPath, fixture], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc']

@@ -9,7 +9,7 @@ import { folder } from '../support/folder.ts'
 
 const canPose = process.getuid?.() === 0 && spawnSync('unshare', ['-pf', 'setpriv', '--version']).status === 0
 
-it.runIf(canPose)('a node that starts does not look into what another user calls a sandbox', async () => {
+it.runIf(canPose)('orphan cleanup ignores a fake bwrap of another user', async () => {
   const dir = await folder()
   await chmod(dir, 0o755)
   await copyFile('/bin/sh', join(dir, 'bwrap'))
@@ -22,7 +22,7 @@ it.runIf(canPose)('a node that starts does not look into what another user calls
   expect((await child.stdout.toArray()).join('')).toBe('alive\n')
 })
 
-it.runIf(canPose)('nor into what the app of another node calls so', async () => {
+it.runIf(canPose)('orphan cleanup ignores a fake bwrap inside another sandbox', async () => {
   const dir = await folder()
   await copyFile('/bin/sh', join(dir, 'bwrap'))
   const posing = [join(dir, 'bwrap'), '-c', 'echo; read line; echo alive', '--hostname', 'nightshift']
@@ -34,7 +34,7 @@ it.runIf(canPose)('nor into what the app of another node calls so', async () => 
   expect((await child.stdout.toArray()).join('')).toBe('alive\n')
 })
 
-it.runIf(canPose)('nor at the status of their processes, which many groups make half a megabyte each', async () => {
+it.runIf(canPose)('orphan cleanup skips the huge /proc status files of other users', async () => {
   const groups = 'process.setgroups(Array.from({ length: 65_535 }, (_, i) => 100_000 + i)); process.setuid(65533)'
   const many = `for (let i = 0; i < 10; i++) child_process.spawn('cat', { cwd: '/' })`
   const child = spawn(process.execPath, ['-e', `${groups}; ${many}; console.log()`])
@@ -46,15 +46,12 @@ it.runIf(canPose)('nor at the status of their processes, which many groups make 
   expect((await bytesRead()) - before).toBeLessThan(4_000_000)
 })
 
-it.runIf(process.platform === 'linux')(
-  'only the first words of a process are read, as it can have gigabytes',
-  async () => {
-    const long = Array.from({ length: 8 }, () => 'x'.repeat(100_000))
-    const child = spawn('/bin/sh', ['-c', 'echo; read line', ...long])
-    onTestFinished(() => void child.kill())
-    await once(child.stdout, 'data')
-    const words = await processWords(child.pid!)
-    expect(words.slice(0, 2)).toEqual(['/bin/sh', '-c'])
-    expect(words.join('').length).toBeLessThan(300_000)
-  }
-)
+it.runIf(process.platform === 'linux')('reads only a prefix of a process command line', async () => {
+  const long = Array.from({ length: 8 }, () => 'x'.repeat(100_000))
+  const child = spawn('/bin/sh', ['-c', 'echo; read line', ...long])
+  onTestFinished(() => void child.kill())
+  await once(child.stdout, 'data')
+  const words = await processWords(child.pid!)
+  expect(words.slice(0, 2)).toEqual(['/bin/sh', '-c'])
+  expect(words.join('').length).toBeLessThan(300_000)
+})

@@ -6,12 +6,12 @@ import { hostTask, pythonTask, run, scratch } from './support/tasks.ts'
 
 const LOOP = { limits: { wallMs: 1500 } }
 
-// else each end of a task looks like the load of other programs: the worker pauses, and gives tasks back unpaid
-describe.runIf((await detectIsolation()) === 'namespaces')('the processor time of a node', () => {
+// Otherwise a finished task looks like external load, and the worker pauses and returns tasks unpaid.
+describe.runIf((await detectIsolation()) === 'namespaces')('node CPU time', () => {
   it.each([
     ['python-wasm', pythonTask('while True: pass', LOOP)],
     ['host', hostTask('while :; do :; done', LOOP)]
-  ] as const)('keeps that of a task of the platform %s that has ended', async (platform, task) => {
+  ] as const)('includes a finished %s task', async (platform, task) => {
     const options = { slots: 1, ready: 0, isolation: 'namespaces', scratchDir: scratch() } as const
     const executor = await openEmbeddedExecutor(platform, options)
     onTestFinished(() => executor.close())

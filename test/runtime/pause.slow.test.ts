@@ -38,10 +38,10 @@ describe('a task that is paused', () => {
   })
   afterAll(() => executor.close())
 
-  it('stands still, runs out of no time, and goes on where it was', async () => {
+  it('is suspended, does not time out, and resumes', async () => {
     const gate = new Gate()
     let said = ''
-    // It counts only the time in which it runs, so a busy machine can't bring it to its end before the pause.
+    // The app counts only its running time, so it cannot finish before the pause on a busy machine.
     const app = `
 import time
 print("on", flush=True)
@@ -87,7 +87,7 @@ print("end")`
     expect(outcome.usage.wallMs).toBeLessThan(4000)
   })
 
-  it('tells all processor time of its runner, as threads there can take more cores than are lent', async () => {
+  it('reports all runner CPU time, as background threads can exceed the quota', async () => {
     const told: number[] = []
     const outcome = await executor.run(pythonTask('for _ in range(5 * 10**6): pass'), {
       signal: new AbortController().signal,
@@ -97,8 +97,8 @@ print("end")`
     expect(told.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(outcome.usage.cpuMs / 2)
   })
 
-  it('tells the time that the start of its interpreter took, also when it is recalled before that is ready', async () => {
-    // without one that is ready
+  it('reports interpreter startup time, even if cancelled during startup', async () => {
+    // No warm interpreter.
     await executor.setResting?.(true)
     onTestFinished(async () => await executor.setResting?.(false))
     const abort = new AbortController()
@@ -138,7 +138,7 @@ print("end")`
   })
 })
 
-describe.runIf(process.platform === 'linux')('a program without a control group that is paused', () => {
+describe.runIf(process.platform === 'linux')('a paused program without a cgroup', () => {
   const run = async (
     script: string,
     gate: Gate,
@@ -165,20 +165,20 @@ describe.runIf(process.platform === 'linux')('a program without a control group 
       }
     )
 
-  it('is ended when its processes wake each other up: the owner wants the machine for themselves', async () => {
-    // the one that wakes the other is out of reach here, as it would be by luck elsewhere
+  it('is killed if it evades the pause with SIGCONT', async () => {
+    // The sender is reparented so that it reliably escapes SIGSTOP.
     const script = '(while :; do kill -CONT 0; done &); echo on; while :; do :; done'
     expect((await run(script, new Gate())).stopped).toMatchObject({ code: 'CANCELLED' })
   })
 
-  it('waits once it prints more than is kept, as reading that takes more of the processor than it has', async () => {
+  it('gets backpressure beyond the log limit, as draining output costs CPU', async () => {
     const logs = new LogCapture(1000, undefined)
     const pieces = vi.spyOn(logs, 'add')
     expect((await run('cat /dev/zero', new Gate(), logs, 500)).stopped).toMatchObject({ code: 'TIMEOUT' })
     expect(pieces.mock.calls.length).toBeLessThan(100)
   })
 
-  it('is not ended when it stands still', async () => {
+  it('is not killed while it stays suspended', async () => {
     const gate = new Gate()
     const ended = run('echo on; i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; (exit 3)', gate)
     await vi.waitFor(() => expect(gate.isOpen).toBe(false))
@@ -188,7 +188,7 @@ describe.runIf(process.platform === 'linux')('a program without a control group 
   })
 })
 
-/** All processes that this one has started, and that they have started. */
+/** PIDs of all descendants. */
 function started(pid = String(process.pid)): string[] {
   try {
     return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
@@ -216,8 +216,8 @@ const runners = (kind: string): number[] =>
     .map(Number)
 const interpreters = (): number[] => runners('python-runner')
 
-describe('a clock that can be held', () => {
-  it('counts only what it ran', () => {
+describe('RunClock', () => {
+  it('excludes paused time', () => {
     vi.useFakeTimers()
     try {
       let ended = 0
@@ -239,7 +239,7 @@ describe('a clock that can be held', () => {
     }
   })
 
-  it('ends a task that is given no time while it is held', async () => {
+  it('expires after a restart with zero time while paused', async () => {
     const onEnd = vi.fn<() => void>()
     const clock = new RunClock(onEnd)
     clock.pause()
@@ -249,8 +249,8 @@ describe('a clock that can be held', () => {
   })
 })
 
-describe.runIf(process.platform === 'linux')('runners of WebAssembly without a task', () => {
-  it('stand still, as V8 would go on compiling their app with all memory there is', async () => {
+describe.runIf(process.platform === 'linux')('idle WebAssembly runners', () => {
+  it('are suspended, as V8 background compilation could exhaust memory', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     try {
       for (let task = 0; task < 2; task++) {
@@ -262,7 +262,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     }
   })
 
-  it('end where they have taken much memory until then, as a busy node stops them late', async () => {
+  it('are killed if they grew too large before being suspended', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
     onTestFinished(() => void vi.restoreAllMocks())
@@ -274,7 +274,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     await vi.waitFor(() => expect(runners('wasm-runner')).toEqual([]))
   })
 
-  it('stand still in a pause while the input of the next is on its way', async () => {
+  it('honour a pause while the next input is loading', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
     const [gate, stop] = [new Gate(), new AbortController()]
@@ -292,7 +292,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
     expect(await ended).toMatchObject({ code: 'CANCELLED', usage: { wallMs: 0 } })
   })
 
-  it('keep little memory together for each slot that is lent, as no task is charged for it', async () => {
+  it('share a per-slot memory budget, as no task is charged for them', async () => {
     const executor = await createWasmExecutor({ slots: 16, lentSlots: () => 1 })
     try {
       for (const app of ['one', 'another', 'a third']) {
@@ -307,7 +307,7 @@ describe.runIf(process.platform === 'linux')('runners of WebAssembly without a t
 })
 
 describe.runIf(process.platform === 'linux')('an executor that expects a task', () => {
-  it('starts one runner of WebAssembly, which the next app gets and no other after it', async () => {
+  it('prestarts one WebAssembly runner, for the next app only', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
     for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
@@ -322,7 +322,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
   it('starts no runner for the next job of the same app', async () => {
     const executor = await createWasmExecutor({ slots: 1 })
     onTestFinished(async () => await executor.close())
-    // a runner is a child from the moment of its start
+    // A runner is listed as soon as it is spawned.
     const children = (): string => readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8')
     await executor.expectTask?.('app')
     await executor.selfTest(new AbortController().signal)
@@ -333,7 +333,7 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
     expect(children()).not.toBe(before)
   })
 
-  it('starts one interpreter of Python', async () => {
+  it('prestarts one Python interpreter', async () => {
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 4 })
     onTestFinished(async () => await executor.close())
     for (let i = 0; i < 3; i++) await executor.expectTask?.(`app ${i}`)
@@ -341,9 +341,9 @@ describe.runIf(process.platform === 'linux')('an executor that expects a task', 
   })
 })
 
-describe('an executor that rests', () => {
+describe('an idle executor', () => {
   it.runIf(process.platform === 'linux')(
-    'keeps no more interpreters ready than slots are lent',
+    'keeps at most one warm interpreter per offered slot',
     async () => {
       let lent = 2
       const executor = await createPythonWasmExecutor({ cacheDir, slots: 4, lentSlots: () => lent })
@@ -360,38 +360,35 @@ describe('an executor that rests', () => {
     120_000
   )
 
-  it.runIf(SLOW)(
-    'keeps no interpreter ready, and has them ready again after its next task; they step back behind other programs',
-    async () => {
-      const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
-      try {
-        await executor.selfTest(new AbortController().signal)
-        await executor.setResting?.(true)
-        await vi.waitFor(
-          () => {
-            expect(interpreters()).toEqual([])
-          },
-          { timeout: 20_000, interval: 20 }
-        )
-        await executor.setResting?.(false)
-        await executor.selfTest(new AbortController().signal)
-        await vi.waitFor(
-          () => {
-            expect(interpreters().length).toBeGreaterThanOrEqual(2)
-            expect(interpreters().every(pid => getPriority(pid) === 7)).toBe(true)
-            // where memory runs out, and where one crashes, the owner's programs and disk come first
-            for (const pid of interpreters()) {
-              expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
-              expect(read(String(pid), 'limits')).toMatch(/^Max core file size +1 /m)
-            }
-            // the priority of its session, where the kernel has one: it comes first
-            for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
-          },
-          { timeout: 20_000, interval: 20 }
-        )
-      } finally {
-        await executor.close()
-      }
+  it.runIf(SLOW)('releases its interpreters and restarts them at low priority after the next task', async () => {
+    const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
+    try {
+      await executor.selfTest(new AbortController().signal)
+      await executor.setResting?.(true)
+      await vi.waitFor(
+        () => {
+          expect(interpreters()).toEqual([])
+        },
+        { timeout: 20_000, interval: 20 }
+      )
+      await executor.setResting?.(false)
+      await executor.selfTest(new AbortController().signal)
+      await vi.waitFor(
+        () => {
+          expect(interpreters().length).toBeGreaterThanOrEqual(2)
+          expect(interpreters().every(pid => getPriority(pid) === 7)).toBe(true)
+          // OOM kills and core dumps must not hurt the owner's programs or disk.
+          for (const pid of interpreters()) {
+            expect(read(String(pid), 'oom_score_adj')).toBe('500\n')
+            expect(read(String(pid), 'limits')).toMatch(/^Max core file size +1 /m)
+          }
+          // Autogroup niceness, if supported, takes precedence.
+          for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
+        },
+        { timeout: 20_000, interval: 20 }
+      )
+    } finally {
+      await executor.close()
     }
-  )
+  })
 })

@@ -10,7 +10,7 @@ import type { EngineInfo } from '../../src/runtime/containers/engine.ts'
 import type { UsageReader } from '../../src/runtime/containers/usage.ts'
 import { LogCapture } from '../../src/runtime/log-capture.ts'
 
-/** A container whose engine takes a while, and is as strict, as Docker is. */
+/** A fake container with Docker's latency and state checks. */
 class SlowContainer {
   readonly id = 'c0ffee'
   readonly asked: string[] = []
@@ -40,7 +40,7 @@ class SlowContainer {
     await this.#turn('unpause', false)
   }
 
-  /** Nothing ends of a container that is frozen, or has yet to start. */
+  /** Has no effect on a frozen or unstarted container. */
   kill = (): Promise<void> => {
     this.asked.push('kill')
     if (this.isStarted && !this.isPaused) this.exits(137)
@@ -95,13 +95,13 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   return { ended, turn, ending }
 }
 
-/** Looks every millisecond, as the engine is soon done. */
+/** Polls every millisecond, as the states are short-lived. */
 async function until(holds: () => boolean): Promise<void> {
   await vi.waitFor(() => expect(holds()).toBe(true), { interval: 1 })
 }
 
-describe('a container that is held', () => {
-  it('goes on as the gate is in the end, however often that turned while the engine was at it', async () => {
+describe('a supervised container', () => {
+  it('converges on the final gate state after rapid toggling', async () => {
     const container = new SlowContainer()
     const { ended, turn } = run(container)
     await until(() => container.isStarted)
@@ -120,7 +120,7 @@ describe('a container that is held', () => {
   it.each([
     ['just being frozen', (container: SlowContainer) => container.asked.length === 1, ['pause', 'kill']],
     ['frozen', (container: SlowContainer) => container.isPaused, ['pause', 'kill', 'unpause', 'kill']]
-  ])('is ended although it is %s', async (_, isReached, asked) => {
+  ])('is killed even when %s', async (_, isReached, asked) => {
     const container = new SlowContainer()
     const { ended, turn, ending } = run(container)
     await until(() => container.isStarted)
@@ -134,10 +134,10 @@ describe('a container that is held', () => {
   it.each([
     ['keeps its result where it has just ended', true, undefined],
     ['is ended where it runs on', false, 'CANCELLED']
-  ])('and cannot be paused %s', async (_, hasEnded, code) => {
+  ])('that cannot be paused %s', async (_, hasEnded, code) => {
     const container = new SlowContainer()
     vi.spyOn(container, 'pause').mockImplementation(() => {
-      // the engine tells of the end a little later
+      // The engine reports the exit slightly later.
       if (hasEnded) setImmediate(() => container.exits(0))
       return Promise.reject(Object.assign(new Error('cannot pause'), { statusCode: 500 }))
     })
@@ -148,7 +148,7 @@ describe('a container that is held', () => {
     expect((await ended).stopped?.code).toBe(code)
   })
 
-  it('has no more cores than its owner lends at the moment', async () => {
+  it('follows changes to the CPU quota', async () => {
     const container = new SlowContainer()
     let lent = 2
     const { ended } = run(container, () => lent)
@@ -159,7 +159,7 @@ describe('a container that is held', () => {
     await ended
   })
 
-  it('is held to them also while its folders keep a look waiting', async () => {
+  it('follows the CPU quota while a directory scan is blocked', async () => {
     const container = new SlowContainer()
     const look = Promise.withResolvers<undefined>()
     onTestFinished(() => look.resolve(undefined))
@@ -174,7 +174,7 @@ describe('a container that is held', () => {
     await ended
   })
 
-  it('is ended where its engine cannot take cores away, unless it keeps only a little too much', async () => {
+  it('is killed if its CPU quota cannot be lowered, unless the excess is small', async () => {
     const container = new SlowContainer()
     const update = vi.spyOn(container, 'update').mockRejectedValue(new Error('not implemented'))
     let lent = 2
@@ -187,7 +187,7 @@ describe('a container that is held', () => {
     expect((await ended).stopped).toMatchObject({ code: 'CANCELLED' })
   })
 
-  it('is ended although it was just starting', async () => {
+  it('is killed even while starting', async () => {
     const { ended, ending } = run(new SlowContainer())
     await delay(1)
     ending.abort()
@@ -195,11 +195,11 @@ describe('a container that is held', () => {
   })
 })
 
-describe.runIf(process.platform === 'linux')('a container whose engine may have dropped its limit for dumps', () => {
+describe.runIf(process.platform === 'linux')('a container whose engine may drop the core dump limit', () => {
   const limitsOf = (pid = process.pid) =>
     /^Max core file size +(\w+) +(\w+)/m.exec(readFileSync(`/proc/${pid}/limits`, 'utf8'))?.slice(1)
 
-  // the mounts of a container name its id, as those of any process name /proc
+  // A container's mounts contain its ID. The ID "/proc" therefore matches any process.
   it.each([
     ['has it before it starts', '/proc', () => ['1', '1']],
     ['leaves a process of this machine alone that only has the same number', 'c0ffee'.repeat(10), limitsOf]

@@ -9,7 +9,7 @@ import { LogCapture } from '../../src/runtime/log-capture.ts'
 import { DeletedFiles, ProcessTree } from '../../src/runtime/programs/process-tree.ts'
 import { runProgram } from '../../src/runtime/programs/program-run.ts'
 
-/** A thread holds 100 MB and starts another process, and the first thread ends. */
+/** A thread holds 100 MB and spawns a process, then the main thread exits. */
 const HIDDEN = `
 import ctypes, subprocess, threading
 def hide():
@@ -31,7 +31,7 @@ test.runIf(process.platform === 'linux')('an app hides neither memory nor proces
       expect(peakBytes).toBeGreaterThan(100_000_000)
     })
   } finally {
-    // the pipe of the process that it started closes with it
+    // This also closes the pipe of its child.
     app.kill('SIGKILL')
     await once(app, 'exit')
   }
@@ -41,7 +41,7 @@ const THREADS = `
 import threading
 for _ in range(100): threading.Thread(target=threading.Event().wait).start()`
 
-test.runIf(process.platform === 'linux')('an app without a control group cannot take all threads', async () => {
+test.runIf(process.platform === 'linux')('limits the threads of an app without a cgroup', async () => {
   const command = { file: '/usr/bin/env', args: ['python3', '-c', THREADS], env: {}, inNamespaces: false }
   const { stopped } = await runProgram(() => Promise.resolve(command), {
     limits: { wallMs: 20_000, memoryMiB: 1024, outputBytes: 2 ** 30, outputFiles: 1, logBytes: 1000 },
@@ -57,16 +57,16 @@ test.runIf(process.platform === 'linux')('an app without a control group cannot 
   expect(stopped?.message).toMatch(/more than 32 threads/)
 })
 
-/** Nobody but root may look at the open files of a process that says so. */
+/** Only root can inspect the open files of a non-dumpable process. */
 const CLOSED = `
 import ctypes, time
 ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)
 print('started', flush=True)
 time.sleep(60)`
 
-// only root can become another user, for whom this matters
+// This affects only unprivileged users, and switching to one requires root.
 test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-  'an app that hides its open files counts as one that has too many',
+  'treats an app that hides its open files as over the limit',
   async () => {
     const user = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
     const app = spawn('setpriv', [...user, '/usr/bin/python3', '-c', CLOSED], { stdio: ['ignore', 'pipe', 'ignore'] })
@@ -84,7 +84,7 @@ test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 
 const DELETES = 'exec 3> own; head -c 2000000 /dev/zero >&3; rm own other; exec cat'
 
-test.runIf(process.platform === 'linux')('deleted files count although others have made more room', async () => {
+test.runIf(process.platform === 'linux')('counts deleted files even if other space was freed', async () => {
   const cwd = await mkdtemp(join(tmpdir(), 'deleted-'))
   onTestFinished(async () => await rm(cwd, { recursive: true }))
   await writeFile(join(cwd, 'other'), Buffer.alloc(30_000_000), { flush: true })
@@ -96,7 +96,7 @@ test.runIf(process.platform === 'linux')('deleted files count although others ha
   await vi.waitFor(async () => expect(await deleted.areTooMany(root)).toBe(true))
 })
 
-test('a look at open files that took long is followed by a longer rest', async () => {
+test('backs off after a slow scan of open files', async () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const deleted = new DeletedFiles(tmpdir(), Infinity)

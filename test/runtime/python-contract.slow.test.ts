@@ -34,7 +34,7 @@ describe('the contract of a Python task', () => {
     expect(outcome.ok).toBe(true)
   })
 
-  it('lists and hands over files of any name: a checker must see all that an assembler gets', async () => {
+  it('supports files named __proto__, so a checker sees all that an assembler gets', async () => {
     const source = `import os
 print(sorted(os.listdir(os.environ['RESULT_DIR'])), os.listdir(os.environ['RESULT_DIR'] + '/a'))
 open(os.environ['TASK_RESULTS_DIR'] + '/__proto__', 'w').write('x')`
@@ -54,7 +54,7 @@ print(archive.getinfo('a').date_time)`
     expect(outcome.logs).toMatchObject({ stdout: '(1980, 1, 1, 0, 0, 0)\n', stderr: '' })
   })
 
-  it('tells a name that begins with a byte order mark from the same without it', async () => {
+  it('preserves a leading BOM in file names', async () => {
     const source = `import os
 os.chdir(os.environ['RESULT_DIR'])
 print([open(name).read() for name in sorted(os.listdir())])`
@@ -100,7 +100,7 @@ print([open(name).read() for name in sorted(os.listdir())])`
     })
   })
 
-  it('writes what waits in the buffers of files that are still open at its end', async () => {
+  it('flushes open files at exit', async () => {
     const source = 'import log\nout = open("/results/out", "w")\nout.write("a")\nlog.Log.file.write("b")'
     const log = 'class Log:\n    file = open("/results/log", "w")'
     const { files } = await run(executor, pythonTask(source, {}, { 'log.py': log }))
@@ -149,14 +149,14 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
     expect(order).toEqual(['a=Aa', 'b/c/x=Ab/c/x', 'z=Az'])
   })
 
-  it('reads one of very many files when its turn comes', async () => {
+  it('reads lazily loaded input', async () => {
     const files = [{ path: 'data.bin', size: 4, content: () => Promise.resolve(Buffer.from('late')) }]
     const source = "import os; print(open(os.environ['TASK_DIR'] + '/data.bin').read())"
     const { outcome } = await run(executor, pythonTask(source, { input: { directory: 'TASK_DIR', files } }))
     expect(outcome.logs.stdout).toBe('late\n')
   })
 
-  it('sends an interpreter no task before its memory is watched', async () => {
+  it('starts memory monitoring before sending a task', async () => {
     const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
     onTestFinished(() => void vi.restoreAllMocks())
     expect((await run(executor, pythonTask(''))).outcome).toMatchObject({ ok: true })
@@ -185,7 +185,7 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
       "import os, random, json\nr = {'hash': hash('nightshift'), 'set': " +
       "list({'a', 'b', 'c', 'd'}), 'random': random.random(), 'env': dict(os.environ), 'dir': " +
       "sorted(os.listdir('/'))}\nopen(os.environ['TASK_RESULTS_DIR'] + '/r', 'w').write(json.dumps(r))"
-    // there can be no folder, and so no snapshot
+    // The cache directory cannot be created, so there is no snapshot.
     const slow = await createPythonWasmExecutor({ cacheDir: '/dev/null/cache', slots: 1 })
     try {
       const runs = await Promise.all(

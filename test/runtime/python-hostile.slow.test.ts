@@ -29,7 +29,7 @@ def proxy():
     return reach('_pyodide_core').create_proxy(lambda: 1)
 `
 
-/** Plants a getter where all objects look, to get hold of Pyodide's own object or of the global one. */
+/** Plants a getter on Object.prototype to capture the Pyodide or global object. */
 const PLANT = (name: string, trigger: string): string => `${REACH}
 objects = proxy().constructor.constructor.prototype.__proto__.constructor
 held = []
@@ -40,8 +40,8 @@ ${trigger}
 print('ESCAPED', held[0])`
 
 /**
- * An app may write anywhere in its interpreter, so it can turn a proxy to one of the values that Pyodide keeps for
- * good. This takes Pyodide's own object so, and prints the names of all that it leads to.
+ * An app can write anywhere in interpreter memory, so it can retarget a proxy at one of Pyodide's immortal values.
+ * Obtains the Pyodide object that way and prints every reachable name.
  */
 const NAMES_BEHIND_PYODIDE = `${REACH}
 import ctypes, json
@@ -99,7 +99,7 @@ print('ESCAPED')`,
   'the files of proc': 'print("ESCAPED", open("/proc/self/environ").read())',
   'a subprocess': 'import subprocess\nprint("ESCAPED", subprocess.run(["id"], capture_output=True))',
   'a shell': 'import os\nprint("ESCAPED", os.system("id"))',
-  // the interpreter's own C functions are one call away, and some of them are JavaScript that knows Node
+  // The interpreter's C functions are callable, and some are implemented in JavaScript with access to Node.
   'a shell through its C function': `import ctypes
 print('ESCAPED', ctypes.CDLL(None).system(b'id'))`,
   fork: 'import os\nprint("ESCAPED", os.fork())',
@@ -107,7 +107,7 @@ print('ESCAPED', ctypes.CDLL(None).system(b'id'))`,
   'exec of a program': 'import os\nos.execv("/bin/sh", ["sh", "-c", "echo ESCAPED"])'
 }
 
-/** What the namespaces are there to stop, too: with every change these are also tried without them. */
+/** Escapes that namespaces also block, so every test tier tries them without namespaces too. */
 const WITHOUT_NAMESPACES = [
   'mounting a host folder',
   'JavaScript from a string',
@@ -120,7 +120,7 @@ const WITHOUT_NAMESPACES = [
 const isolations =
   (await detectIsolation()) === 'namespaces' ? (['namespaces', 'process'] as const) : (['process'] as const)
 
-/** Tries ways to memory that no look at a process shows, and prints the numbers of the refusals. */
+/** Tries allocations that per-process accounting misses, and prints each errno. */
 const MORE_MEMORY = `
 import ctypes, os
 for name, ask in ('fork', os.fork), ('memfd', lambda: os.memfd_create('x')), ('file', lambda: open('/x', 'w')):
@@ -146,7 +146,7 @@ async function runScript(isolation: RunnerIsolation, script: string): Promise<st
 }
 
 describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as const)(
-  'native code in the sandbox of a %s, as after a hole in its engine',
+  'native code in the sandbox of a %s after a V8 exploit',
   kind => {
     const nest = async (change: (args: readonly string[]) => readonly string[]): Promise<string> => {
       const { file, args, env } = await sandboxCommand({ kind, isolation: 'namespaces' })
@@ -159,11 +159,11 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
       return await text(child.stdout as Readable)
     }
 
-    it('cannot make user namespaces, in which it would have rights', async () => {
+    it('cannot create user namespaces', async () => {
       expect(await nest(args => args)).toBe(NEST_REFUSED)
     })
 
-    it('gets no memory beside that of the one process which is measured', async () => {
+    it('cannot allocate memory outside the measured process', async () => {
       const { file, args, env } = await sandboxCommand({ kind, isolation: 'namespaces' })
       const options = args.slice(0, args.indexOf('--'))
       const system = ['/usr', '/lib', '/lib64', '/bin'].filter(path => existsSync(path))
@@ -177,7 +177,7 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
       expect(await text(child.stdout as Readable)).toBe('fork 1\nmemfd 38\nfile 30\nshared -1 -1 -1\n')
     })
 
-    it('could not make them without the filter of system calls either', async () => {
+    it('cannot create user namespaces even without seccomp', async () => {
       const seccomp = (args: readonly string[]): number => args.indexOf('--seccomp')
       const left = await nest(args => args.filter((_, at) => at !== seccomp(args) && at !== seccomp(args) + 1))
       expect(left).toBe('refused 28\nrefused 28\n')
@@ -185,7 +185,7 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
   }
 )
 
-it('leaves the runtime of Python no way to files, and no class of Node to change', async () => {
+it('lockDown removes fs functions and freezes Node classes', async () => {
   const script = `
 import fs, { writeSync } from 'node:fs'
 import { lockDown } from '${new URL('../../src/runtime/runner/lockdown.ts', import.meta.url).href}'
@@ -222,7 +222,7 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome.logs.stderr).toContain('EvalError: Code generation from strings disallowed')
   })
 
-  it.runIf(isFirst)("finds no way to the machine in Pyodide's own object, which it can get", async () => {
+  it.runIf(isFirst)('finds no host APIs on the Pyodide object', async () => {
     const { outcome } = await run(executor, pythonTask(NAMES_BEHIND_PYODIDE, { limits: { wallMs: 60_000 } }))
     const names = new Set(JSON.parse(outcome.logs.stdout) as string[])
     expect(names).toContain('runPythonInternal')
@@ -231,25 +231,25 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect([...ofNode, ...ofPyodide].filter(name => names.has(name))).toEqual([])
   })
 
-  it.runIf(isFirst)('sends its node no frames by writing to a terminal', async () => {
+  it.runIf(isFirst)('cannot inject frames through /dev/tty', async () => {
     const { outcome } = await run(executor, pythonTask('print("no frame", file=open("/dev/tty", "w"), flush=True)'))
     expect(outcome).toMatchObject({ ok: true })
   })
 
-  it.runIf(isFirst)('does not have its node blamed by flooding a terminal', async () => {
+  it.runIf(isFirst)('cannot cause a node failure by flooding a terminal', async () => {
     const flood = 'tty = open("/dev/tty1", "w")\nfor _ in range(100): print("x" * 100_000, file=tty, flush=True)'
     const { outcome } = await run(executor, pythonTask(flood))
     expect(outcome).toMatchObject({ ok: true })
   })
 
-  it.runIf(isFirst)('does not have its node blamed by flooding the console of JavaScript', async () => {
+  it.runIf(isFirst)('cannot cause a node failure by flooding the JavaScript console', async () => {
     const flood =
       'import ctypes, time\n' +
       'for _ in range(200): ctypes.CDLL(None).emscripten_console_error(b"x" * 10_000); time.sleep(0.005)'
     expect((await run(executor, pythonTask(flood))).outcome).toMatchObject({ ok: true })
   })
 
-  it.runIf(isFirst)('gets no module of Node through a C function', async () => {
+  it.runIf(isFirst)('cannot load Node modules through a C function', async () => {
     const { outcome } = await run(executor, pythonTask(ESCAPES['a shell through its C function'] ?? ''))
     expect(outcome).toMatchObject({ message: expect.stringContaining('has no node:child_process') as string })
   })
@@ -297,7 +297,7 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect((await runScript(isolation, script)).trim()).toBe('ENOSYS')
   })
 
-  it('has no time beyond its limit by names that take long to place, while its input waits', async () => {
+  it('cannot evade its timeout with deep paths while input is pending', async () => {
     const names = Array.from({ length: 2000 }, (_, i) => [`${i}/${'a/'.repeat(500)}f`, ''] as const)
     const content = Buffer.alloc(4 * 1024 * 1024)
     const files = [{ ...inMemory('data.bin', content), content: () => Promise.resolve(content) }]
@@ -306,26 +306,26 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
-  it.runIf(isFirst)('has no time beyond its limit while its node reads empty files for it', async () => {
+  it.runIf(isFirst)('cannot evade its timeout while the node reads empty files', async () => {
     const files = [{ path: 'data.bin', size: 0, content: () => new Promise<never>(() => undefined) }]
     const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
     const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
-  it.runIf(isFirst)('has no time beyond its limit by a file that is longer than was said', async () => {
+  it.runIf(isFirst)('cannot evade its timeout with a file larger than declared', async () => {
     const files = [{ path: 'data.bin', size: 1, content: () => Promise.resolve(Buffer.alloc(4 * 1024 * 1024)) }]
     const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
     const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
     expect(outcome).toMatchObject({ code: 'INPUT_UNAVAILABLE' })
   })
 
-  it.each(['', 'os.symlink("/", "/results")'])('is to blame where it removes its folder for results %s', async then => {
+  it.each(['', 'os.symlink("/", "/results")'])('fails if it removes its results directory %s', async then => {
     const { outcome } = await run(executor, pythonTask(`import os\nos.rmdir("/results")\n${then}`))
     expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })
   })
 
-  it.each(['/results', '/results/x'])('is to blame where it moves what only looks like a folder to %s', async to => {
+  it.each(['/results', '/results/x'])('fails if it moves a pseudo-directory to %s', async to => {
     const { outcome } = await run(executor, pythonTask(`import os\nos.rename("/proc/self/fd", "${to}")`))
     expect(outcome).toMatchObject({ failureClass: 'app', code: 'OUTPUT_INVALID' })
   })

@@ -5,7 +5,7 @@ import type { Executor } from '../../src/model/task.ts'
 import { FULL } from '../support/full.ts'
 import { cacheDir, inMemory, MIB, pythonTask, run } from './support/tasks.ts'
 
-/** Of the cases below, those that are another way to a limit which one of the others reaches as well. */
+/** Cases that reach a limit already covered by another case. */
 const FULL_ONLY = [
   'one impossible file',
   'results moved in from elsewhere',
@@ -23,7 +23,7 @@ describe('limits of a Python task', () => {
     executor = await createPythonWasmExecutor({
       cacheDir,
       slots: 2,
-      // asked for each interpreter that starts
+      // Called once per interpreter start.
       niceness: () => {
         started++
         return 0
@@ -140,18 +140,18 @@ describe('limits of a Python task', () => {
     })
   })
 
-  it('runs an app once that takes its interpreter down without a word, and blames the app', async () => {
+  it('blames an app that silently crashes its interpreter, without retrying', async () => {
     const before = started
-    // the targets of links fill the heap of JavaScript, at whose end the whole process ends
+    // Symlink targets exhaust the JavaScript heap, which aborts the process.
     const source = 'import os\ni = 0\nwhile True: os.symlink("x" * 10**6, f"/tmp/{i}"); i += 1'
     const { outcome, live } = await run(executor, pythonTask(source, { limits: { wallMs: 100_000 } }))
     expect(outcome).toMatchObject({ ok: false, failureClass: 'app', code: 'MEMORY_EXCEEDED' })
     expect(live).toBe('')
-    // the one that takes the place of the lost one
+    // Only the replacement interpreter was started.
     expect(started - before).toBe(1)
   })
 
-  it('keeps the limit of endless output and drops the rest', async () => {
+  it('truncates output at the log limit', async () => {
     const { outcome, live } = await run(
       executor,
       pythonTask('for _ in range(200_000): print("x" * 999)', { limits: { logBytes: 5000 } })

@@ -28,7 +28,7 @@ const hasPip = ((): boolean => {
   }
 })()
 
-describe.runIf(hasPip)('the packages that an app names', () => {
+describe.runIf(hasPip)('the Python requirements of an app', () => {
   let dir = ''
   beforeEach(() => {
     dir = scratch()
@@ -84,26 +84,23 @@ describe.runIf(hasPip)('the packages that an app names', () => {
     expect(existsSync(ran)).toBe(false)
   })
 
-  test.runIf(process.platform === 'linux')(
-    'write no file of the user, by a link that pip reads otherwise',
-    async () => {
-      const [app, own, before] = [join(dir, 'greeter/app'), join(dir, 'own'), process.cwd()]
-      writeFileSync(own, 'as it was')
-      // for this process the link stays in the app; pip works in another folder
-      mkdirSync(join(app, dir), { recursive: true })
-      writeFileSync(join(app, own), '')
-      symlinkSync(`/proc/self/cwd${own}`, join(app, 'python-packages.report'))
-      try {
-        process.chdir(app)
-        await expect(read('greeting\n')).rejects.toThrow(/python-packages\.report.*\/proc/)
-      } finally {
-        process.chdir(before)
-      }
-      expect(readFileSync(own, 'utf8')).toBe('as it was')
+  test.runIf(process.platform === 'linux')('cannot overwrite user files through a /proc/self/cwd symlink', async () => {
+    const [app, own, before] = [join(dir, 'greeter/app'), join(dir, 'own'), process.cwd()]
+    writeFileSync(own, 'as it was')
+    // The symlink resolves inside the app for this process, but pip has a different working directory.
+    mkdirSync(join(app, dir), { recursive: true })
+    writeFileSync(join(app, own), '')
+    symlinkSync(`/proc/self/cwd${own}`, join(app, 'python-packages.report'))
+    try {
+      process.chdir(app)
+      await expect(read('greeting\n')).rejects.toThrow(/python-packages\.report.*\/proc/)
+    } finally {
+      process.chdir(before)
     }
-  )
+    expect(readFileSync(own, 'utf8')).toBe('as it was')
+  })
 
-  test('are refused with what to do where there is none in plain Python', async () => {
+  test('are rejected with a remedy if there is no pure Python wheel', async () => {
     await expect(read('numpy\n')).rejects.toMatchObject({
       code: 'NS_E_PACKAGES',
       message: expect.stringContaining('numpy') as string,

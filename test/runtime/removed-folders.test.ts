@@ -15,7 +15,7 @@ import { lossOf } from '../../src/fs/same-owners.ts'
 import { folder } from '../support/folder.ts'
 import { hostTask, run } from './support/tasks.ts'
 
-describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that another user has made again', () => {
+describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by another user', () => {
   let dir: string
 
   beforeEach(async () => {
@@ -33,7 +33,7 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     await chown(dir, 65534, 65534)
   }
 
-  it('is noticed far above the one in use, also in a folder that was opened later', async () => {
+  it('is detected in a distant ancestor, even if its parent became writable later', async () => {
     await chmod(dirname(dir), 0o755)
     await mkdir(join(dir, 'a/b'), { recursive: true })
     const loss = lossOf(join(dir, 'a/b'))
@@ -43,9 +43,9 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     expect(loss()).toContain('was removed')
   })
 
-  it('gives a runner no programs', async () => {
+  it('prevents runners from starting', async () => {
     const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'process' })
-    // all tests share the real one
+    // All tests share the real directory, so substitute one.
     expect(command.loss).toBeDefined()
     const loss = lossOf(dir)
     await replace()
@@ -53,7 +53,7 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     await expect(started).rejects.toThrow(`${dir} was removed`)
   })
 
-  it('gets no task for the programs of the machine', async () => {
+  it('prevents host tasks from running', async () => {
     const executor = await createHostExecutor({ isolation: 'process', slots: 1, scratchDir: dir })
     onTestFinished(async () => await executor.close())
     expect((await run(executor, hostTask('true'))).outcome).toMatchObject({ ok: true })
@@ -61,7 +61,7 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     expect((await run(executor, hostTask('true'))).outcome).toMatchObject({ code: 'SANDBOX_UNAVAILABLE' })
   })
 
-  it('has no content, upload or log, as their links could lead to any file', async () => {
+  it('blocks blob, upload and log access, which planted symlinks could redirect', async () => {
     const blobs = await openBlobStore(join(dir, 'blobs'))
     onTestFinished(async () => await blobs.close())
     const [uploads, logs] = [new Uploads(join(dir, 'uploads')), new JobLogs(join(dir, 'logs'), () => {})]
@@ -78,21 +78,21 @@ describe.runIf(process.getuid?.() === 0)('a folder that was removed, and that an
     for (const use of uses) await expect(use()).rejects.toThrow('was removed')
   })
 
-  it('gets no notes of a map that runs', async () => {
+  it('blocks journal writes of a running map', async () => {
     vi.stubEnv('NIGHTSHIFT_DATA', dir)
     const record = await Journal.open('/', []).finally(() => vi.unstubAllEnvs())
     await replace()
     expect(() => record.begin(false)).toThrow('was removed')
   })
 
-  it('has no database to read, as that makes new files too after many reads', async () => {
+  it('blocks database reads, which can trigger compaction', async () => {
     const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: () => {} })
     onTestFinished(async () => await store.close())
     await replace()
     await expect(store.get('a')).rejects.toThrow('was removed')
   })
 
-  it('ends the writes of a database, and so its node', async () => {
+  it('blocks database writes, which stops the node', async () => {
     const store = await openDurableStore({ dir: join(dir, 'state'), mirrorDir: join(dir, 'mirror'), log: () => {} })
     onTestFinished(async () => await store.close())
     await store.batch([{ key: 'a', value: '1' }])

@@ -6,7 +6,7 @@ const TASK = {} as Task
 const IO = {} as TaskIo
 const DONE = {} as TaskOutcome
 
-describe('an executor without work', () => {
+describe('an idle executor', () => {
   let told: string[] = []
   let end: (outcome: TaskOutcome) => void = () => undefined
   let executor: RestingExecutor
@@ -54,7 +54,7 @@ describe('an executor without work', () => {
     await running
   }
 
-  it('rests after a while, is made ready by a task before it runs, and does not rest while it runs', async () => {
+  it('suspends after the idle timeout, and stays awake during a task', async () => {
     await runOnce()
     expect(told).toEqual(['ready', 'run'])
     await vi.advanceTimersByTimeAsync(999)
@@ -65,7 +65,7 @@ describe('an executor without work', () => {
     expect(told).toEqual(['ready', 'run', 'rest', 'ready', 'run'])
   })
 
-  it('is not made ready by a task while its owner says that it rests', async () => {
+  it('is not woken by a task while explicitly suspended', async () => {
     await executor.setResting(false)
     expect(told).toEqual([])
     await executor.setResting(true)
@@ -77,13 +77,13 @@ describe('an executor without work', () => {
     expect(told.at(-1)).toBe('rest')
   })
 
-  it('hears of each change of what is lent while it keeps sandboxes ready', async () => {
+  it('forwards capacity changes while awake', async () => {
     await runOnce()
     await executor.setResting(false)
     expect(told).toEqual(['ready', 'run', 'ready'])
   })
 
-  it('is made ready for a task that is expected, and rests again when none comes', async () => {
+  it('wakes for an expected task and suspends if none arrives', async () => {
     await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1000)
     expect(told).toEqual(['ready', 'expect', 'rest'])
@@ -92,7 +92,7 @@ describe('an executor without work', () => {
     expect(told).toEqual(['ready', 'expect', 'rest', 'rest'])
   })
 
-  it('rests in time however many tasks are expected, as a stranger can announce jobs without end', async () => {
+  it('cannot be kept awake by repeated job announcements', async () => {
     await runOnce()
     await vi.advanceTimersByTimeAsync(999)
     await executor.expectTask('app')
@@ -100,7 +100,7 @@ describe('an executor without work', () => {
     expect(told.at(-1)).toBe('rest')
   })
 
-  it('leaves nothing behind when it is closed', async () => {
+  it('clears its timer on close', async () => {
     await executor.close()
     expect(vi.getTimerCount()).toBe(0)
   })

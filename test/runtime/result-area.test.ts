@@ -13,7 +13,7 @@ const SIZE = { bytes: MIB, files: 10 }
 const LIMITS = { wallMs: 1, memoryMiB: 1, outputBytes: 1, outputFiles: 100_000, logBytes: 1 }
 const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
-describe.runIf(process.platform === 'linux')('a folder for results', () => {
+describe.runIf(process.platform === 'linux')('a results directory', () => {
   test.each([
     ['with names that are not text', 1, 'bytes'],
     ['deeper than any path can tell', 25, 'hidden']
@@ -32,7 +32,7 @@ open(b'\\xff', 'wb').write(bytes(3_000_000))`
     expect(readdirSync(join(area.path, '..'))).toEqual([])
   })
 
-  test('counts with all others for the disk space of its node, until it goes', async () => {
+  test('counts towards node disk usage until released', async () => {
     const areas = new ResultAreas(scratch(), OWNER)
     const [first, second] = [await areas.acquire(SIZE), await areas.acquire(SIZE)]
     for (const area of [first, second, second]) {
@@ -44,7 +44,7 @@ open(b'\\xff', 'wb').write(bytes(3_000_000))`
     expect(areas.bytes / MIB).toBeCloseTo(1 / 2, 1)
   })
 
-  /** An area whose app turns its folders into links to one of the machine, and back, all the time. */
+  /** An area whose app keeps swapping its directories with symlinks to a host directory (TOCTOU). */
   async function swapped() {
     const secret = scratch()
     mkdirSync(join(secret, 'inner'))
@@ -71,18 +71,18 @@ while True:
     return { secret, areas, area }
   }
 
-  test('tells an app nothing of a folder of the machine, to which it turns its own into links', async () => {
+  test('leaks nothing about a host directory through a symlink race', async () => {
     const { area } = await swapped()
     for (let look = 0; look < 8; look++) expect(await area.fullness()).toBeUndefined()
   })
 
-  test('takes no file of the machine with it when it goes, also where its app runs on', async () => {
+  test('deletes no host files through a symlink race', async () => {
     const { secret, areas, area } = await swapped()
     await Promise.allSettled([areas.release(area)])
     expect(readdirSync(secret, { recursive: true })).toHaveLength(3)
   })
 
-  test('keeps its node from nothing else when it goes, however many files it has', async () => {
+  test('is removed without blocking the node, however many files it has', async () => {
     const areas = new ResultAreas(scratch(), OWNER)
     const area = await areas.acquire(SIZE)
     const app = `
@@ -99,8 +99,8 @@ for folder in range(15):
     expect(readdirSync(join(area.path, '..'))).toEqual([])
   })
 
-  describe.runIf(process.getuid?.() === 0)('of a node', () => {
-    test('that is not root goes, though its app has closed folders', async () => {
+  describe.runIf(process.getuid?.() === 0)('with restricted permissions or inodes', () => {
+    test('is removed by a non-root node despite inaccessible directories', async () => {
       const dir = scratch()
       chownSync(dir, 65534, 65534)
       const areas = new ResultAreas(dir, { uid: 65534, gid: 65534 })
@@ -113,7 +113,7 @@ for folder in range(15):
       expect(readdirSync(dir)).toEqual([])
     })
 
-    test('that is not root blames the app for a result that it has closed', async () => {
+    test('reports an unreadable result as an app failure when not root', async () => {
       const dir = scratch()
       chownSync(dir, 65534, 65534)
       writeFileSync(join(dir, 'closed'), '', { mode: 0 })
@@ -123,7 +123,7 @@ for folder in range(15):
       expect(collected).toMatchObject({ failure: { code: 'OUTPUT_INVALID', failureClass: 'app' } })
     })
 
-    test('is full when its disk can take hardly any more files, however small', async () => {
+    test('is full when its disk is nearly out of inodes', async () => {
       const dir = scratch()
       execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1g,nr_inodes=1000', 'tmpfs', dir])
       onTestFinished(() => void execFileSync('umount', [dir]))
@@ -135,7 +135,7 @@ for folder in range(15):
   })
 })
 
-test('names of results that no coordinator takes do not fill the memory of a node', async () => {
+test('limits the total size of result file names', async () => {
   const dir = scratch()
   const deep = Array.from({ length: 3 }, () => 'x'.repeat(250)).join('/')
   mkdirSync(join(dir, deep), { recursive: true })
@@ -145,7 +145,7 @@ test('names of results that no coordinator takes do not fill the memory of a nod
   expect(collected).toMatchObject({ failure: { code: 'OUTPUT_INVALID' } })
 })
 
-test('the folder of an app is not made where it would take the last space of the disk', async () => {
+test('does not create an app directory that would use the disk reserve', async () => {
   const dir = scratch()
   const hostPath = join(dir, 'stored')
   writeFileSync(hostPath, 'x')
@@ -156,7 +156,7 @@ test('the folder of an app is not made where it would take the last space of the
   expect(readdirSync(join(dir, 'apps'))).toEqual([])
 })
 
-test('the folder of an app is not kept where its folders take too much room, however small its files are', async () => {
+test('counts subdirectories towards the app cache quota', async () => {
   const dir = join(scratch(), 'apps')
   const apps = new AppFolders(dir, 2 * MIB)
   const files = ['a', 'b', 'c'].map(name => ({
@@ -169,7 +169,7 @@ test('the folder of an app is not kept where its folders take too much room, how
   expect(readdirSync(dir)).toEqual([])
 })
 
-test('no more files are placed for a task that was cancelled', async () => {
+test('stops staging files when the task is cancelled', async () => {
   const dir = scratch()
   const cancel = new AbortController()
   let placed = 0
@@ -187,7 +187,7 @@ test('no more files are placed for a task that was cancelled', async () => {
   expect(readdirSync(inputs)).toEqual([])
 })
 
-test('nothing is placed of an input whose names have millions of folders', async () => {
+test('rejects input with a million directories before staging', async () => {
   const dir = scratch()
   const content = (): Promise<Uint8Array> => Promise.reject(new Error('it was begun'))
   const files = Array.from({ length: 2000 }, (_, i) => ({ path: `${i}/${'a/'.repeat(500)}a`, size: 0, content }))

@@ -7,7 +7,7 @@ import { MIB, scratch } from './support/tasks.ts'
 
 const LIMITS: Limits = { wallMs: 60_000, memoryMiB: 64, outputBytes: MIB, outputFiles: 10, logBytes: 1024 }
 
-/** A program that makes what a watch asks of it go on without end. */
+/** Watches a program whose checks and control calls never resolve. */
 function watched(folder: string, signal: AbortSignal, gate?: RunGate): { watch: RunWatch; kill: Watched['kill'] } {
   const kill = vi.fn()
   const { promise, resolve } = Promise.withResolvers<undefined>()
@@ -19,16 +19,16 @@ function watched(folder: string, signal: AbortSignal, gate?: RunGate): { watch: 
   return { watch, kill }
 }
 
-test('a program that keeps its node from pausing it is ended all the same', async () => {
+test('kills a program even while pausing it hangs', async () => {
   const cancelled = new AbortController()
   const { kill } = watched(tmpdir(), cancelled.signal, { isOpen: false, onChange: () => () => undefined })
-  // the pause has begun
+  // Let the pause begin.
   await Promise.resolve()
   cancelled.abort()
   expect(kill).toHaveBeenCalled()
 })
 
-test('a program that goes on computing in a pause is ended, and one that only finishes its calls is not', async () => {
+test('kills a program that keeps computing while paused, but lets system calls finish', async () => {
   const limitCores = vi.fn(() => Promise.resolve(undefined))
   const program = { folder: tmpdir(), check: limitCores, limitCores, setPaused: limitCores, kill() {}, cpuMs: 60_000 }
   const gate = { isOpen: false, onChange: () => () => undefined }
@@ -43,9 +43,9 @@ test('a program that goes on computing in a pause is ended, and one that only fi
   await vi.waitFor(() => expect(watch.stopped).toMatchObject({ code: 'CANCELLED' }))
 })
 
-// only root can mount one
+// Mounting requires root.
 test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-  'a disk that runs full is seen while a look at what the program has takes its time',
+  'detects a full disk while a usage check is blocked',
   async () => {
     const dir = scratch()
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=100m', 'tmpfs', dir])
@@ -55,7 +55,7 @@ test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
   }
 )
 
-test('programs whose folders keep a look waiting leave the node threads for its files', async () => {
+test('limits concurrent scans so they cannot exhaust the thread pool', async () => {
   vi.useFakeTimers()
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const check = vi.fn(async () => await promise)
@@ -67,7 +67,7 @@ test('programs whose folders keep a look waiting leave the node threads for its 
     resolve(undefined)
     vi.useRealTimers()
   })
-  // a look of an earlier test may still be on its way
+  // A scan from an earlier test may still be running.
   await vi.waitFor(() => expect(check).toHaveBeenCalledTimes(2))
   await vi.advanceTimersByTimeAsync(150)
   expect(check).toHaveBeenCalledTimes(2)

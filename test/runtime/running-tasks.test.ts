@@ -3,8 +3,9 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { cancelledFailure, withoutRun } from '../../src/runtime/failures.ts'
 import { RunningTasks } from '../../src/runtime/running-tasks.ts'
 
-// Node 20 would keep some bytes of each for good, and a stranger can recall thousands a second that wait for a slot
-test('tasks end with their executor, and do not depend on its lasting signal', async () => {
+// AbortSignal.any leaks on a long-lived signal in Node 20, and an untrusted peer can recall thousands of queued tasks
+// per second.
+test('cancels tasks on close without deriving from the long-lived signal', async () => {
   const any = vi.spyOn(AbortSignal, 'any')
   onTestFinished(() => any.mockRestore())
   const tasks = new RunningTasks()

@@ -10,7 +10,7 @@ interface Rule {
 const { defaultAction, syscalls } = JSON.parse(seccompProfile()) as { defaultAction: string; syscalls: Rule[] }
 const [ALLOWED, REFUSED, MISSING] = ['SCMP_ACT_ALLOW', 'SCMP_ACT_ERRNO', 'SCMP_ACT_TRACE']
 
-/** What the rules that fit a call say, all of them: engines take them in any order. */
+/** The actions of all matching rules, as engines apply rules in any order. */
 function answerTo(name: string, ...given: readonly number[]): string {
   const fits = ({ index, value, valueTwo, op }: Rule['args'][number]): boolean =>
     op === 'SCMP_CMP_GT' ? (given[index] ?? 0) > value : ((given[index] ?? 0) & value) >>> 0 === valueTwo
@@ -22,25 +22,25 @@ function notAllowed(count: number, ask: (number: number) => string): readonly nu
   return [...Array(count).keys()].filter(number => ask(number) !== ALLOWED)
 }
 
-describe('the filter of system calls that an engine gets', () => {
-  it('lets no call pass that it does not know, such as that by which XFS takes a whole disk at once', () => {
+describe('the container seccomp profile', () => {
+  it('denies unknown calls, such as file_setattr, which can fill an XFS disk', () => {
     for (const name of ['file_setattr', 'a_call_of_next_year']) expect(answerTo(name)).toBe(MISSING)
   })
 
-  it('refuses clone3 without an error, which gVisor would tell as one at which threads fail', () => {
+  it('denies clone3 with TRACE, as the errno under gVisor would break threads', () => {
     expect(answerTo('clone3')).toBe(MISSING)
-    // a tracer could let it pass
+    // A tracer could allow the call.
     expect(answerTo('ptrace')).toBe(REFUSED)
   })
 
-  it('gives an app no filter of its own, and all else that it may ask about itself', () => {
+  it('denies installing seccomp filters, but allows other prctl options', () => {
     expect(answerTo('seccomp', 1, 0)).toBe(REFUSED)
     expect(notAllowed(128, option => answerTo('prctl', option))).toEqual([22])
-    // the numbers of these spell their names
+    // These option numbers are ASCII magic values.
     for (const option of [0x53564d41, 0x59616d61, 0x41555856]) expect(answerTo('prctl', option)).toBe(ALLOWED)
   })
 
-  it('allows just the cases of a call that it does not refuse', () => {
+  it('filters calls by argument', () => {
     expect(notAllowed(1056, request => answerTo('fcntl', 0, request))).toEqual([1024, 1040])
     expect(notAllowed(256, kind => answerTo('ioctl', 0, 0xc0080001 + kind * 256))).toEqual([0x58, 0x66, 0x94])
     expect(notAllowed(128, name => answerTo('setsockopt', 0, 1, name))).toEqual([13, 26, 27, 47, 50, 51, 60, 73])
@@ -55,11 +55,11 @@ describe('the filter of system calls that an engine gets', () => {
     for (const name of ['fallocate', 'io_setup']) expect(answerTo(name)).toBe(REFUSED)
   })
 
-  it('asks once for each argument in a rule, as engines would take either answer', () => {
+  it('compares each argument once per rule, as engines OR repeated comparisons', () => {
     for (const { args } of syscalls) expect(new Set(args.map(({ index }) => index)).size).toBe(args.length)
   })
 
-  it('is short, as an engine translates it for each container, and gVisor starts none with 600 comparisons', () => {
+  it('stays small, as it is compiled per container and gVisor fails at 600 comparisons', () => {
     expect(syscalls.flatMap(({ args }) => args).length).toBeLessThan(143)
   })
 })

@@ -40,7 +40,7 @@ function sendLarge(session: TaskSession, path: string): void {
   for (let i = 0; i < 5; i++) session.onFrame(FRAME.data, Buffer.alloc(FRAME_MAX))
 }
 
-describe.runIf(process.platform === 'linux')('an app that has taken its runner over', () => {
+describe.runIf(process.platform === 'linux')('a compromised runner', () => {
   it('gets no more time by sending results', async () => {
     const session = begin(50)
     session.onFrame(FRAME.file, file('a', 0))
@@ -48,7 +48,7 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     expect(await session.outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
-  it('loses no time while its results wait to be stored, and goes on when they cannot be', async () => {
+  it('is not timed during result backpressure, and resumes if storing fails', async () => {
     const session = begin(200, async () => {
       await delay(400)
       throw new Error('no room')
@@ -60,7 +60,7 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     await vi.waitUntil(() => session.isDone, 2000)
   })
 
-  it('is paused while many files wait to be stored, though they have no bytes', async () => {
+  it('gets backpressure from many empty files', async () => {
     let store = (): void => undefined
     const stored = new Promise<void>(resolve => {
       store = resolve
@@ -74,7 +74,7 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     expect(resume).toHaveBeenCalledOnce()
   })
 
-  it('has no JSON read for a file, in which it could send any amount of work', () => {
+  it('cannot trigger JSON parsing with a file frame', () => {
     const parse = vi.spyOn(JSON, 'parse')
     expect(begin(20_000).onFrame(FRAME.file, file('a', 0))).toBe(false)
     expect(parse).not.toHaveBeenCalled()
@@ -84,20 +84,20 @@ describe.runIf(process.platform === 'linux')('an app that has taken its runner o
     ['results byte by byte', FRAME.data, 1],
     ['more output than is kept', FRAME.stdout, 12],
     ['empty output', FRAME.stderr, 0]
-  ])('is ended when it sends %s', (_, kind, bytes) => {
+  ])('is killed when it sends %s', (_, kind, bytes) => {
     const session = begin(20_000)
     session.onFrame(FRAME.file, file('a', 100_000))
     expect(session.onFrame(kind, Buffer.alloc(bytes))).toBe(true)
   })
 
-  it('tells no processor time that its worker could not put into a message', async () => {
+  it('cannot report an out-of-range CPU time', async () => {
     const session = begin(60_000)
     session.onFrame(FRAME.done, Buffer.from(JSON.stringify({ exit: 0, cpuMs: 1e300 })))
     expect(await session.finish()).toMatchObject({ ok: true, usage: { cpuMs: 0 } })
   })
 
-  it('is charged for the tables of memory that it only reads', async () => {
-    // each look takes a page of the kernel, and none of its own
+  it('is charged for page tables of memory that it only reads', async () => {
+    // Each read allocates a page table but no resident page.
     const script = `
 import mmap, time
 memory = mmap.mmap(-1, 2 ** 35, mmap.MAP_PRIVATE, mmap.PROT_READ)
@@ -107,7 +107,7 @@ time.sleep(60)`
     await vi.waitFor(() => expect(runner.residentBytes()).toBeGreaterThan(64 * 2 ** 20))
   })
 
-  it('has no more of a small file kept than its bytes', async () => {
+  it('cannot make a small file retain a large buffer', async () => {
     const kept: number[] = []
     const session = begin(20_000, async ({ data }) => {
       for await (const piece of data) kept.push(piece.buffer.byteLength)
@@ -117,7 +117,7 @@ time.sleep(60)`
     expect(kept).toEqual([1])
   })
 
-  it('takes little memory of its node with a frame that comes byte by byte', () => {
+  it('cannot inflate node memory by sending a frame byte by byte', () => {
     const [decoder, onFrame] = [new FrameDecoder(), vi.fn()]
     const head = Buffer.from([0, 0, 0, 0, FRAME.data])
     head.writeUInt32LE(FRAME_MAX)
@@ -144,7 +144,7 @@ time.sleep(60)`
     expect(thaw).not.toHaveBeenCalled()
   })
 
-  it('is ended when it writes errors without end', async () => {
+  it('is killed when it floods stderr', async () => {
     const runner = startShell('exec /usr/bin/head -c 20000000 /dev/zero >&2')
     await runner.exited
     expect(runner.isKilled).toBe(true)
@@ -161,14 +161,14 @@ it.runIf(process.platform === 'linux')('a runner with too much memory is stopped
   session.start()
   const isStopped = (): boolean =>
     existsSync(told) && readFileSync(`/proc/${readFileSync(told, 'utf8')}/stat`, 'utf8').includes(') T ')
-  // no timer of this thread runs meanwhile
+  // Busy-wait so that no timer runs on this thread.
   const endMs = performance.now() + 15_000
   while (!isStopped() && performance.now() < endMs);
   expect(isStopped()).toBe(true)
   expect(await session.outcome).toMatchObject({ code: 'MEMORY_EXCEEDED' })
 })
 
-it.runIf(process.platform === 'linux')('a runner is held to a limit that came before its process id', async () => {
+it.runIf(process.platform === 'linux')('enforces a memory limit set before the runner PID is known', async () => {
   const told = join(scratch(), 'pid')
   const runner = startShell(`printf $$ > ${told}; echo '"child-pid":' $$ >&3; exec sleep 60`, true)
   runner.holdTo(1)
@@ -178,9 +178,9 @@ it.runIf(process.platform === 'linux')('a runner is held to a limit that came be
   )
 })
 
-it.runIf(process.platform === 'linux')('no more of its input is read for a runner that was killed', async () => {
+it.runIf(process.platform === 'linux')('stops reading input for a killed runner', async () => {
   const runner = startShell('exec sleep 60')
-  // to read it all would end in an error, as it is shorter than announced
+  // The file is shorter than declared, so a full read would fail.
   const hostPath = join(scratch(), 'large')
   writeFileSync(hostPath, Buffer.alloc(4 * MIB))
   const [large, later] = [vi.fn(() => Promise.resolve({ hostPath })), vi.fn(() => Promise.resolve(Buffer.alloc(1)))]

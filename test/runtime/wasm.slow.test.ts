@@ -64,25 +64,25 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(outcome).toMatchObject({ ok: true })
   })
 
-  it('is to blame for an exit code of 64 bits', async () => {
+  it('reports a 64-bit exit code as an app failure', async () => {
     const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
       (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 3))))`)
     expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ failureClass: 'app', exitCode: 3 })
   })
 
-  it('fails by an exit code whose lower half is zero', async () => {
+  it('fails on an exit code whose low 32 bits are zero', async () => {
     const module = compile(`(module ${WASI} "proc_exit" (func $exit (param i64)))
       (memory (export "memory") 1) (func (export "_start") (call $exit (i64.const 0x100000000))))`)
     expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ code: 'EXIT_NONZERO' })
   })
 
-  it('tells a name that begins with a byte order mark from the same without it', async () => {
+  it('preserves a leading BOM in file names', async () => {
     const module = command(`(drop ${create('four')})`, '1', name('\\ef\\bb\\bfa'))
     const { files } = await run(executor, wasmTask(module))
     expect([...files.keys()]).toEqual(['\ufeffa'])
   })
 
-  it('names a file by an address beyond 2 GiB', async () => {
+  it('accepts a path pointer above 2 GiB', async () => {
     const high = `(i32.const ${2 ** 31})`
     const body = `(i32.store8 ${high} (i32.const 97)) (drop ${create('a').replace('(i32.const 1024)', high)})`
     const { files } = await run(executor, wasmTask(command(body, '32769'), { limits: { memoryMiB: 2100 } }))
@@ -189,7 +189,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, wasmTask(copy))).outcome).toMatchObject({ ok: true })
   })
 
-  it('keeps the limit of endless output', async () => {
+  it('truncates output at the log limit', async () => {
     const { outcome, live } = await run(
       executor,
       wasmTask(command(flood('(i32.const 1)')), { limits: { logBytes: 5000, wallMs: 700 } })
@@ -198,7 +198,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(live.length).toBe(5000)
   })
 
-  it('runs many tasks of one bundle, and returns those behind a stuck one to the line', async () => {
+  it('runs many tasks of one bundle, and requeues those behind a stuck one', async () => {
     const task = wasmTask(copy)
     const warm = await Promise.all(Array.from({ length: 200 }, () => run(executor, task)))
     const stuck = run(executor, wasmTask(command('(loop $l (br $l))'), { limits: { wallMs: 500 } }))
@@ -209,8 +209,8 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     ).toBe(true)
   })
 
-  // V8 goes on compiling the app of the task before meanwhile, which can take gigabytes
-  it.runIf(process.platform === 'linux')('holds a runner to its memory while the input is on its way', async () => {
+  // V8 may still be compiling the previous app, which can take gigabytes.
+  it.runIf(process.platform === 'linux')('enforces the memory limit while input is loading', async () => {
     const task = wasmTask(copy)
     await run(executor, task)
     const resident = vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(8192 * MIB)
@@ -220,8 +220,8 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(outcome).toMatchObject({ code: 'MEMORY_EXCEEDED', usage: { wallMs: 0 } })
   })
 
-  // else another app could keep the node busy just then, and this one take gigabytes meanwhile
-  it('gives a runner that starts no task before its memory is watched', async () => {
+  // Otherwise this app could allocate gigabytes while another keeps the node busy.
+  it('starts memory monitoring before sending a task', async () => {
     const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
     onTestFinished(() => void vi.restoreAllMocks())
     const fresh = await createWasmExecutor({ slots: 1, isolation })
@@ -230,7 +230,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(holdTo).toHaveBeenCalledBefore(send)
   })
 
-  it.each(['another app', 'the same app'])('counts no memory that %s had before a task', async before => {
+  it.each(['another app', 'the same app'])('is not charged for memory that %s used earlier', async before => {
     const count = (most: number, body = ''): string =>
       `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 ` +
       `(i32.add (local.get 0) (i32.const 1))) (i32.const ${most}))))`
@@ -247,7 +247,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, long)).outcome).toMatchObject({ ok: true })
   })
 
-  it('sees the files of its app in the same order and with the same numbers, whatever ran before', async () => {
+  it('sees the same file order and inode numbers regardless of earlier tasks', async () => {
     const list = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
       ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32))) (memory (export "memory") 1)
       (func (export "_start")
@@ -256,15 +256,15 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
         (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))`)
     const bundle = [inMemory('first.txt', ''), inMemory('main.wasm', list), inMemory('second.txt', '')]
     const task = { ...wasmTask(list), bundle }
-    // the key of an app is the same in any order, so any coordinator can choose that of a runner
+    // The bundle key ignores file order, so any coordinator could set the order that a runner caches.
     const before = await run(executor, { ...task, bundle: bundle.toReversed() })
     const { live } = await run(executor, task)
     expect(live).toMatch(/first.*second/s)
     expect(live).toBe(before.live)
   })
 
-  it('lists every file of a folder, also where it removes each before it asks for the next', async () => {
-    // an entry has 24 bytes before its name, and begins with the number of the next one
+  it('lists every file when unlinking during readdir', async () => {
+    // A dirent has a 24-byte header that starts with the next cookie.
     const module = compile(`(module ${WASI} "fd_readdir" (func $list (param i32 i32 i32 i64 i32) (result i32)))
       ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
       ${WASI} "path_unlink_file" (func $unlink (param i32 i32 i32) (result i32))) (memory (export "memory") 1)
@@ -279,7 +279,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect([...files.keys()]).toEqual([])
   })
 
-  it('is told that a folder is there already', async () => {
+  it('gets EEXIST for an existing directory', async () => {
     const make = '(call $make (i32.const 6) (i32.const 1024) (i32.const 1))'
     const module = compile(`(module ${WASI} "path_create_directory" (func $make (param i32 i32 i32) (result i32)))
       ${WASI} "proc_exit" (func $exit (param i32))) (memory (export "memory") 1) ${name('a')}
@@ -288,7 +288,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, wasmTask(module))).outcome).toMatchObject({ exitCode: EEXIST })
   })
 
-  it('appends to a file once it has asked for that, as "fdopen" does', async () => {
+  it('appends after setting the append flag, as fdopen does', async () => {
     const write = '(drop (call $write (i32.load (i32.const 16)) (i32.const 0) (i32.const 1) (i32.const 8)))'
     const module = compile(`(module ${WASI} "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
       ${WASI} "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
@@ -301,7 +301,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect((await run(executor, wasmTask(module))).files.get('a')?.toString()).toBe('aa')
   })
 
-  it('has what it needs of an app whose last task was refused', async () => {
+  it('gets its bundle after the previous task of the app was rejected', async () => {
     const task = wasmTask(copy)
     const files = [{ path: '../x', size: 0, content: new Uint8Array() }]
     const refused = await run(executor, { ...task, input: { directory: 'TASK_DIR', files } })
@@ -311,7 +311,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
 
   it('collects results once, also when a task that waits is cancelled meanwhile', async () => {
     const task = wasmTask(copy)
-    // only after short ones do tasks wait in the pipe of the runner, and on a busy machine none is short
+    // Tasks are pipelined only after short ones. Freeze the clock so that this holds on a busy machine.
     vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     await run(executor, task)
     const stop = new AbortController()
@@ -333,10 +333,10 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(collected).toBe(1)
   })
 
-  it('counts the time of a task that starts again, as one behind it was cancelled', async () => {
+  it('keeps its elapsed time when restarted by the cancellation of a queued task', async () => {
     let now = performance.now()
     vi.spyOn(performance, 'now').mockImplementation(() => now)
-    // after a short one, tasks wait in the pipe of the runner
+    // A short task enables pipelining.
     await run(executor, quick)
     const [behind, stop] = [new AbortController(), new AbortController()]
     const long = run(executor, { ...quick, entrypoint: 'long.wasm' }, stop.signal, () => {
@@ -350,7 +350,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     expect(outcome.usage.wallMs).toBeCloseTo(10_000)
   })
 
-  it('has no task wait behind one that has started again', async () => {
+  it('is not queued behind a restarted task', async () => {
     const two = await createWasmExecutor({ slots: 2, isolation })
     onTestFinished(async () => await two.close())
     vi.spyOn(performance, 'now').mockReturnValue(performance.now())

@@ -41,7 +41,7 @@ export interface Rig {
   readonly scratchDir: string
   readonly notes: string[]
   engine: () => Promise<ContainerEngine>
-  /** containers of tasks that are there at the moment */
+  /** Counts existing task containers. */
   left: () => Promise<number>
   run: (image: TestImage, script: string, options?: RunOptions) => Promise<Ran>
   close: () => Promise<void>
@@ -63,7 +63,7 @@ interface RunOptions {
 
 let serial = 0
 
-/** An executor on the real engine, its self-test passed, and a way to run shell scripts with it. */
+/** Opens a self-tested executor on the real engine, with a shell script runner. */
 export async function openRig(options: Partial<ContainerExecutorOptions> = {}): Promise<Rig> {
   const scratchDir = options.scratchDir ?? (await mkdtemp(join(tmpdir(), 'nightshift-containers-')))
   const notes: string[] = []
@@ -158,7 +158,7 @@ function runningHere(): number {
   }).length
 }
 
-/** Containers of one node that the engine still has. */
+/** Counts the containers with this label. */
 export async function containersOf(engine: ContainerEngine, label = 'nightshift.node'): Promise<number> {
   return (await engine.api.listContainers({ all: true, filters: JSON.stringify({ label: [label] }) })).length
 }

@@ -11,7 +11,7 @@ export interface Entry {
   readonly content?: Uint8Array | string
   readonly linkname?: string
   readonly type?: 'file' | 'directory' | 'symlink' | 'link' | 'fifo' | 'character-device' | 'block-device'
-  /** its two numbers */
+  /** Major and minor number. */
   readonly device?: readonly [number, number]
   readonly mode?: number
   readonly pax?: Readonly<Record<string, string>>
@@ -87,7 +87,7 @@ export async function tar(entries: readonly Entry[]): Promise<Buffer> {
   return await buffer(stream)
 }
 
-/** A file that is one hole, which takes no room in its tar. */
+/** A fully sparse file, which takes no space in the tar. */
 export function sparseFile(bytes: number): Entry {
   const pax = { 'GNU.sparse.size': `${bytes}`, 'GNU.sparse.numblocks': '1', 'GNU.sparse.map': `${bytes},0` }
   return { name: 'hole', content: '', pax }
@@ -97,7 +97,7 @@ export interface MakeOptions {
   readonly reference?: string
   readonly config?: Readonly<Record<string, unknown>>
   readonly gzip?: boolean
-  /** what the config claims the layers unpack to, when it lies */
+  /** Overrides the config's diff IDs to cause a mismatch. */
   readonly diffIds?: readonly string[]
 }
 
@@ -138,7 +138,7 @@ async function* pieces(bytes: Uint8Array | undefined): AsyncGenerator<Uint8Array
 export async function busyboxLayer({ setuid = false } = {}): Promise<Buffer> {
   const program = await readFile(BUSYBOX ?? '')
   return await tar([
-    // a rootless Docker 20 closes the folders that a layer does not name
+    // Rootless Docker 20 makes implicit directories inaccessible.
     ...['bin/', 'etc/', 'suid/'].map(name => ({ name, type: 'directory' as const })),
     { name: 'bin/busybox', content: program },
     ...(setuid ? [{ name: 'suid/busybox', content: program, mode: 0o4755 }] : []),

@@ -8,7 +8,7 @@ import { deadline } from '../../../src/util/deadline.ts'
 
 const DAEMON = ['/usr/sbin/dockerd', '/usr/bin/dockerd'].find(path => existsSync(path))
 
-/** A Docker engine of a test's own, which may be killed. */
+/** A dedicated Docker daemon that a test may kill. */
 export class PrivateEngine {
   readonly socket: string
   readonly #dir: string
@@ -19,7 +19,7 @@ export class PrivateEngine {
     this.socket = join(dir, 'docker.sock')
   }
 
-  /** Why there cannot be one here. */
+  /** The reason to skip, if no daemon can be started here. */
   static whyNot(): string | undefined {
     if (process.getuid?.() !== 0) return 'only root can start an engine'
     return DAEMON === undefined ? 'dockerd is not installed' : undefined
@@ -36,7 +36,7 @@ export class PrivateEngine {
     this.#child = await this.#spawn()
     await vi.waitUntil(
       async () => {
-        // it ends when what an engine that was killed has left is still dying
+        // dockerd exits if processes of a killed predecessor are still terminating.
         if (this.#child?.exitCode !== null) this.#child = await this.#spawn()
         return await connectEngine(this.socket, deadline(2000)).then(
           () => true,
@@ -67,21 +67,21 @@ export class PrivateEngine {
   async kill(): Promise<void> {
     const containerd = this.#containerd()
     await this.#end('SIGKILL')
-    // a new engine would join one that is still dying, and end with it
+    // A new daemon would attach to the dying containerd and exit with it.
     if (containerd !== undefined) await vi.waitUntil(() => !killed(containerd), { timeout: 30_000, interval: 20 })
   }
 
   async stop(): Promise<void> {
     await this.#end('SIGTERM')
     this.#endShims()
-    // one that was killed leaves its folder mounted
+    // A killed daemon leaves its mounts behind.
     for (const line of readFileSync('/proc/mounts', 'utf8').split('\n').reverse()) {
       const path = line.split(' ')[1] ?? ''
       if (path.startsWith(`${this.#dir}/`)) execFileSync('umount', ['--lazy', path])
     }
   }
 
-  /** What watches a container of an engine that was killed outlives it, if nobody asks it to end. */
+  /** Kills containerd shims, which outlive a killed daemon. */
   #endShims(): void {
     for (const pid of readdirSync('/proc').filter(name => /^\d+$/.test(name))) {
       try {
@@ -89,7 +89,7 @@ export class PrivateEngine {
         if (args[0]?.includes('containerd-shim') === true && args.some(arg => arg.startsWith(`${this.#dir}/`)))
           process.kill(Number(pid), 'SIGKILL')
       } catch {
-        // it has ended
+        // Already exited.
       }
     }
   }

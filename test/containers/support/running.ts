@@ -2,7 +2,7 @@ import type Docker from 'dockerode'
 import { vi } from 'vitest'
 import type { ContainerEngine } from '../../../src/runtime/containers/engine.ts'
 
-/** The running container that fits the filters. A busy engine lists it only some time after its first output. */
+/** Waits for a matching container. A busy engine may list it only after its first output. */
 export async function runningContainer(
   { api }: ContainerEngine,
   filters: Record<string, string[]>

@@ -1,2 +1,2 @@
-// as nodes do
+// Match the umask of a node.
 process.umask(0o077)

@@ -59,7 +59,7 @@ it('keeps samples, pages, resolution and tags of every pixel format', async () =
 
 const SMALL = { width: 30, height: 20, type: 'uint8', channels: 3 }
 
-it('chooses a format that holds the picture, and refuses an output that does not', async () => {
+it('chooses a format that can represent the image, and rejects one that cannot', async () => {
   const specs = {
     'animation.webp': { ...SMALL, pages: 3 },
     'cmyk.jpg': { ...SMALL, channels: 4 },

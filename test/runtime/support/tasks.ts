@@ -9,7 +9,7 @@ export const MIB = 1024 * 1024
 /** Shared by all test files, so that the interpreter's snapshot is taken once per machine. */
 export const cacheDir = join(tmpdir(), 'nightshift-test-python')
 
-/** A folder that goes with its test. */
+/** Creates a temporary directory that is removed after the test. */
 export function scratch(): string {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-execution-'))
   onTestFinished(() => {
@@ -23,7 +23,7 @@ export function inMemory(path: string, content: string | Uint8Array): InputFile 
   return { path, size: bytes.byteLength, content: bytes }
 }
 
-/** For the stand-in of an engine that has no image. */
+/** Stub for an engine without images. */
 export function getImage(): { inspect: () => Promise<never>; remove: () => Promise<never> } {
   const notFound = (): Promise<never> => Promise.reject(Object.assign(new Error('no such image'), { statusCode: 404 }))
   return { inspect: notFound, remove: notFound }
@@ -33,7 +33,7 @@ export function fixture(name: string): Buffer {
   return readFileSync(new URL(`../fixtures/${name}`, import.meta.url))
 }
 
-/** Python that asks the kernel for a user namespace in both ways there are, and prints the numbers of its refusals. */
+/** Python that tries both ways to create a user namespace and prints each errno. */
 export const NEST = `
 import ctypes, platform
 libc = ctypes.CDLL(None, use_errno=True)
@@ -45,7 +45,7 @@ for ask in (lambda: libc.unshare(NEW_USER), lambda: libc.syscall(clone, NEW_USER
 /** The filter of system calls refuses first. */
 export const NEST_REFUSED = 'refused 1\nrefused 1\n'
 
-/** A script that prints the descriptors of the first process which it can follow, and then the name of that. */
+/** Prints the accessible descriptors of PID 1, then its name. */
 export const OF_FIRST_PROCESS =
   'for fd in /proc/1/fd/0 /proc/1/task/*/fd/0; do [ -e $fd ] && echo $fd; done; cat /proc/1/comm'
 
@@ -72,7 +72,7 @@ export function wasmTask(
   return task('wasm', 'main.wasm', [inMemory('main.wasm', module)], change)
 }
 
-/** An app for the machine's own programs: a shell script, or what `entrypoint` says. */
+/** A host app task: a shell script unless `entrypoint` is set. */
 export function hostTask(
   source: string,
   change: Partial<Omit<Task, 'limits'>> & { limits?: Partial<Task['limits']> } = {}
