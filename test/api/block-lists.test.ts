@@ -2,7 +2,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
 
-it('lists the blocks of other members last: they can push none off a page', async () => {
+it('lists blocks of other members last, so they cannot crowd a page', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   await api.call('POST', '/v1/auth/users', { id: 'eve' })

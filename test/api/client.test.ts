@@ -7,7 +7,7 @@ import { connect } from '../../src/sdk/client/connect.ts'
 
 let server: Server | undefined
 
-/** A client of something on loopback that is no coordinator, or a broken one. */
+/** A client of a fake or broken coordinator on loopback. */
 async function clientOf(answer: RequestListener, node: { readonly pid?: number } = {}): Promise<ApiClient> {
   server = createServer(answer).listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -25,13 +25,13 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return kept
 }
 
-describe('what answers in the place of a coordinator', () => {
+describe('a client of a malicious or broken coordinator', () => {
   it.each([
     ['no JSON', '<html>'],
     ['nothing', ''],
     ['no object', 'null'],
     ['a list', '[]']
-  ])('is not believed when it sends %s', async (_, body) => {
+  ])('rejects a response body that is %s', async (_, body) => {
     const client = await clientOf((_request, response) => {
       response.end(body)
     })
@@ -47,7 +47,7 @@ describe('what answers in the place of a coordinator', () => {
     ['{"error":null}'],
     ['{"error":{"code":5,"message":"x"}}'],
     ['{"error":"no"}']
-  ])('is not believed when it refuses with %s', async body => {
+  ])('rejects the malformed error response %s', async body => {
     const client = await clientOf((_request, response) => {
       response.writeHead(502).end(body)
     })
@@ -57,14 +57,14 @@ describe('what answers in the place of a coordinator', () => {
     })
   })
 
-  it('cannot end a command without a word by changing the protocol', async () => {
+  it('reports a protocol upgrade as an error', async () => {
     const client = await clientOf((_request, response) => {
       response.writeHead(101, { connection: 'upgrade', upgrade: 'other' }).end()
     })
     await expect(client.get('/v1/computing/status')).rejects.toMatchObject({ code: 'NS_E_PROTOCOL' })
   })
 
-  it('cannot have a program save a result outside of its folder', async () => {
+  it('rejects path traversal in a result name', async () => {
     const { url } = await clientOf((_request, response) => {
       response.end('{"results":[{"name":"../.bashrc","size":"1","sha256":""}]}')
     })
@@ -72,7 +72,7 @@ describe('what answers in the place of a coordinator', () => {
     await expect(nightshift.jobs.outputs('j-1')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
-  it('cannot call a chunk, after which commands name a folder, like another folder', async () => {
+  it('ignores path traversal in a chunk number, which becomes a directory name', async () => {
     const { url } = await clientOf((_request, response) => {
       response.end(`{"jobId":"j-${'a'.repeat(16)}","chunk":"3/../../.vim"}`)
     })
@@ -80,7 +80,7 @@ describe('what answers in the place of a coordinator', () => {
     expect(await nightshift.jobs.chunk('j-a', 3)).toMatchObject({ chunk: 3 })
   })
 
-  it('does not choose the ids that a sandbox gets with a chunk, where they could become its options', async () => {
+  it('derives job and task ids itself to prevent sandbox argument injection', async () => {
     const [jobId, options] = [`j-${'a'.repeat(16)}`, ['x\0--bind\0/home\0/tmp/home']]
     const { url } = await clientOf((_request, response) => {
       response.end(JSON.stringify({ jobId, environment: { jobId: options, taskId: options, chunkCount: 5 } }))
@@ -89,7 +89,7 @@ describe('what answers in the place of a coordinator', () => {
     expect(environment).toEqual({ jobId, taskId: `t-${'a'.repeat(16)}-3`, chunkCount: 5 })
   })
 
-  it('gets neither token nor secrets of a coordinator that was killed', async () => {
+  it('sends no token or secret to the port of a dead coordinator', async () => {
     let asked = 0
     const client = await clientOf(
       (_request, response) => {
@@ -104,7 +104,7 @@ describe('what answers in the place of a coordinator', () => {
     expect(asked).toBe(0)
   })
 
-  it('gives the events before the one that is none, and then the reason', async () => {
+  it('fails an event stream at a malformed event', async () => {
     const client = await clientOf((_request, response) => {
       response.end('event: job\ndata: {"state":"RUNNING"}\n\nevent: job\ndata: {"sta\n\n')
     })
@@ -112,7 +112,7 @@ describe('what answers in the place of a coordinator', () => {
     await expect(all(events)).rejects.toMatchObject({ code: 'NS_E_PROTOCOL' })
   })
 
-  it('is said to have broken off when it ends in the middle of an answer', async () => {
+  it('reports a truncated response', async () => {
     const client = await clientOf((_request, response) => {
       response.writeHead(200, { 'content-length': 1000 })
       response.write('{"line":1}\n')
@@ -128,7 +128,7 @@ describe('what answers in the place of a coordinator', () => {
 })
 
 describe('an upload', () => {
-  it('is read as it is sent, and never held in memory', async () => {
+  it('is streamed with backpressure', async () => {
     const part = Buffer.alloc(1024 * 1024)
     let [sent, received, mostAhead] = [0, 0, 0]
     const client = await clientOf((request, response) => {

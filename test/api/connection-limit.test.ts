@@ -6,7 +6,7 @@ import { ConnectionLimit } from '../../src/server/api/connection-limit.ts'
 import { createServer } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
-it('one user gets half of the connections, also when all of them show the token in the same moment', () => {
+it('limits a user to half of the connections, even if all authenticate at once', () => {
   const server = new Server()
   const limit = new ConnectionLimit(server)
   const sockets = Array.from({ length: 500 }, (_, value) =>
@@ -17,7 +17,7 @@ it('one user gets half of the connections, also when all of them show the token 
   expect(sockets.filter(socket => !socket.destroyed)).toHaveLength(256)
 })
 
-it.each([2, 20])('%i users who take all connections leave another one its share', count => {
+it.each([2, 20])('keeps a fair share for another user when %i users take all connections', count => {
   const server = new Server()
   const limit = new ConnectionLimit(server)
   let value = 0
@@ -41,7 +41,7 @@ it.each([2, 20])('%i users who take all connections leave another one its share'
   expect(ofAna.filter(socket => socket.destroyed)).toHaveLength(0)
 })
 
-it('a stranger behind a proxy keeps no user out with the connections that users had before', async () => {
+it('evicts proxy connections that an anonymous client reuses after a user', async () => {
   const server = createServer('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   server.addHook('onRequest', async request => void Object.assign(request, { user: { id: request.headers.from } }))
@@ -65,7 +65,7 @@ it('a stranger behind a proxy keeps no user out with the connections that users 
 })
 
 it.runIf(process.platform === 'linux')(
-  'leaves most descriptors of a node that has few: it ends when its database gets none',
+  'reserves most file descriptors under a low ulimit, since the database needs them',
   () => {
     const program = `
       import { Server, Socket } from 'node:net'

@@ -16,7 +16,7 @@ const refOf = (text: string): BlobRef => ({
 })
 const pathOf = (text: string): string => `/v1/computing/content/${refOf(text).sha256}`
 
-describe('content by its hash', () => {
+describe('access to content by hash', () => {
   let network: LocalNetwork
   let [eve, ada, admin] = [] as unknown as [Api, Api, Api]
   let app = ''
@@ -35,7 +35,7 @@ describe('content by its hash', () => {
   })
   afterAll(async () => await network.close())
 
-  /** What all requests that name it answer. */
+  /** The responses of every route that takes the hash of `text`. */
   async function answersTo(api: Api, text: string): Promise<readonly { readonly status: number }[]> {
     const files = [{ path: 'main.py', ...refOf(text) }]
     return [
@@ -47,7 +47,7 @@ describe('content by its hash', () => {
     ]
   }
 
-  it('answers a member who has not sent it as if it were not here', async () => {
+  it('hides the existence of content from a member who did not upload it', async () => {
     const absent = await answersTo(eve, 'secret')
     expect(absent.filter(({ status }) => status < 400)).toEqual([])
     await ada.upload(Buffer.from('secret'))
@@ -57,7 +57,7 @@ describe('content by its hash', () => {
     expect(await eve.call('GET', pathOf('secret'))).toBe('secret')
   })
 
-  it('gives the output of a job to its user, and not to the author of its app', async () => {
+  it('serves job output to the job owner but not to the app author', async () => {
     const files = [{ path: 'in', ...(await ada.upload(Buffer.from('salary'))) }]
     const { id } = await ada.submit({ app, files, config: { replicas: 1 } })
     expect((await ada.waitFor(id as string, ended, 50_000)).state).toBe('COMPLETED')
@@ -67,7 +67,7 @@ describe('content by its hash', () => {
     for (const text of ['salary', 'SALARY']) expect((await eve.request('HEAD', pathOf(text))).status).toBe(404)
   })
 
-  it('gives the files of an app to those who see it', async () => {
+  it('serves app files only to users who can see the app', async () => {
     await pushPython(ada, 'app', 'print(1)', { register: true })
     expect((await eve.request('GET', pathOf('print(1)'))).status).toBe(404)
     await ada.call('POST', '/v1/dev/apps/test-app/publish')

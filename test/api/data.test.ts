@@ -7,7 +7,7 @@ import { ServiceKey } from '../../src/server/service/service-key.ts'
 import type { Service } from '../../src/server/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 
-it('has the output lists of few jobs of a user in memory, however many are asked for', async () => {
+it('limits concurrent output listings per user', async () => {
   const bench = await Bench.open()
   const server = fastify({ forceCloseConnections: true })
   onTestFinished(async () => {

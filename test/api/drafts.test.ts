@@ -7,7 +7,7 @@ import { Catalog } from '../../src/server/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'
 import { submitNoops } from '../support/wasm.ts'
 
-it('changes of a job that come together all count, or one that was made private could go to strangers', async () => {
+it('loses none of several concurrent updates to a draft', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   const { job } = (await api.call('POST', '/v1/computing/jobs', { app: 'hello' })) as { job: { id: string } }
@@ -21,14 +21,14 @@ it('changes of a job that come together all count, or one that was made private 
   expect(await api.call('GET', path)).toMatchObject({ job: { config } })
 })
 
-it('a change does not begin again for a job that is another by now: it would keep each of them in memory', async () => {
+it('does not retry an update of a recreated draft, which would retain every version', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   const job = { jobId: 'j-abcdefghijklmnop', app: 'hello' }
   const path = `/v1/computing/jobs/${job.jobId}`
   await api.call('POST', '/v1/computing/jobs', job)
   let checks = 0
-  // the schema of a member's app can take seconds
+  // Validating against a member's schema can take seconds.
   const check = vi.spyOn(Catalog.prototype, 'checkParams').mockImplementation(async () => {
     if (++checks > 5) return
     await api.call('DELETE', path)
@@ -39,7 +39,7 @@ it('a change does not begin again for a job that is another by now: it would kee
   expect(checks).toBe(1)
 })
 
-it("long parameters are not sent for a list: a member's would make that of an administrator too long", async () => {
+it('omits parameters from brief job lists, so a member cannot bloat them', async () => {
   const { api, dir, coordinator, close } = await localNetwork(0)
   onTestFinished(close)
   await api.call('POST', '/v1/computing/jobs', { app: 'hello', params: { app: { a: 'a'.repeat(100_000) } } })
@@ -51,7 +51,7 @@ it("long parameters are not sent for a list: a member's would make that of an ad
   expect((await api.call('GET', '/v1/computing/jobs')).data[0]).toHaveProperty('params.app.a')
 })
 
-it("drafts hide no job from a short list: a member's would hide those of all from an administrator", async () => {
+it('does not count drafts against the limit of a job list', async () => {
   const { api, dir, coordinator, close } = await localNetwork(0)
   onTestFinished(close)
   const id = await submitNoops(api, 1)

@@ -8,11 +8,11 @@ import { createServer } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { ownCertificate } from '../support/certificate.ts'
 
-/** The system takes all of it from the server, and less than that for a client that does not read. */
+/** Fits in the server's kernel send buffer, but not in the receive buffer of a client that does not read. */
 const ANSWER = 'a'.repeat(600_000)
 const pem = ownCertificate()
 
-/** Lines of the system's table for the server's side of a connection. */
+/** The /proc/net/tcp entries for the server side of a connection. */
 function keptFor({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | 'remotePort'>): readonly string[] {
   const [from, to] = [localPort, remotePort].map(port => port.toString(16).toUpperCase().padStart(4, '0'))
   return readFileSync('/proc/net/tcp', 'utf8')
@@ -21,7 +21,7 @@ function keptFor({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | '
 }
 
 describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS', way => {
-  /** Returns when the system has all of an answer that its client does not read yet. */
+  /** Resolves once the kernel has buffered a whole response that the client has not read. */
   async function answered(headers = '') {
     const remote = way === 'with' ? { tls: { cert: pem, key: pem } } : {}
     const server = createServer('coordinator', createLogger('error', {}), remote)
@@ -41,7 +41,7 @@ describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS',
   }
 
   it.each(['closes its end', 'is sent away', 'is sent away while it ends', 'is silent for long', 'asks on'])(
-    'the system keeps nothing for a client that reads no more and %s',
+    'frees the kernel buffers of a client that stops reading and %s',
     async how => {
       const { client, tcp, socket, closed, ends, route } = await answered()
       expect(keptFor(ends)).toHaveLength(1)
@@ -53,17 +53,20 @@ describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS',
       if (how === 'asks on') client.write('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')
       await closed
       expect(keptFor(ends)).toEqual([])
-      // a browser sends a request again that has met the end of its connection
+      // Browsers resend a request whose connection closed, so it must not have run.
       expect(route).toHaveBeenCalledOnce()
     }
   )
 
-  it.each(['asked for the end', 'was silent'])('a slow reader that %s gets all, and counts so long', async how => {
-    const { client, tcp, socket, closed } = await answered(how === 'was silent' ? '' : 'Connection: close\r\n')
-    if (how === 'was silent') socket.emit('timeout')
-    if (!socket.writableFinished && !socket.destroyed) await once(socket, 'finish')
-    expect(tcp.destroyed).toBe(false)
-    expect((await client.toArray()).join('').endsWith(`\r\n${ANSWER}`)).toBe(true)
-    await closed
-  })
+  it.each(['asked for the end', 'was silent'])(
+    'keeps the connection until a slow reader that %s has the whole response',
+    async how => {
+      const { client, tcp, socket, closed } = await answered(how === 'was silent' ? '' : 'Connection: close\r\n')
+      if (how === 'was silent') socket.emit('timeout')
+      if (!socket.writableFinished && !socket.destroyed) await once(socket, 'finish')
+      expect(tcp.destroyed).toBe(false)
+      expect((await client.toArray()).join('').endsWith(`\r\n${ANSWER}`)).toBe(true)
+      await closed
+    }
+  )
 })

@@ -5,7 +5,7 @@ import { Readable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 
-/** A coordinator elsewhere that gives this answer to all requests. */
+/** A client of a fake remote coordinator that sends the same response to every request. */
 async function answering(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {
   const server = createServer((_, response) => {
     Readable.from([start, ...Array<string>(times).fill(piece), end]).pipe(response)
@@ -25,7 +25,7 @@ async function count(items: AsyncIterable<unknown>): Promise<number> {
 }
 
 const TOO_LARGE = { code: 'NS_E_TOO_LARGE' }
-/** 20 MiB of them take 400 once they are parsed. */
+/** 20 MiB of these take 400 MiB when parsed. */
 const OBJECTS = '{},'.repeat(35_000)
 const NUMBERS = '0,'.repeat(50_000)
 
@@ -34,24 +34,24 @@ it.each<[string, string, (client: Nightshift) => Promise<unknown>]>([
   ['a line', '', async client => await count(client.lines('/v1/computing/jobs/j-a/logs'))],
   ['an event', 'data: ', async client => await count(client.events('j-a'))],
   ['an event behind an open quote', ': "\rdata: ', async client => await count(client.events('j-a'))]
-])('%s is refused before it is parsed when it would fill the memory', async (_, start, ask) => {
+])('rejects %s that would exhaust memory, before parsing it', async (_, start, ask) => {
   await expect(ask(await answering(`${start}{"\\"":"\\\\","a":[`, OBJECTS, 200, '{}]}\n\n'))).rejects.toMatchObject(
     TOO_LARGE
   )
 })
 
-it('so are pages without end', async () => {
+it('rejects endless pagination', async () => {
   const client = await answering(`{"pagination":{"hasNext":true},"data":[],"a":[`, NUMBERS, 10, '0]}')
   await expect(client.jobs.list()).rejects.toMatchObject(TOO_LARGE)
   await expect(client.blocks.list('apps')).rejects.toMatchObject(TOO_LARGE)
 })
 
-it('signs within a text are no values: with them one member would end the lists of all others', async () => {
+it('does not count JSON punctuation inside strings as values', async () => {
   const client = await answering('{"a":"\\"', OBJECTS, 200, '"}')
   await expect(client.get('/v1/dev/templates')).resolves.toHaveProperty('a')
 })
 
-it('lines and events that are not kept may be any number', async () => {
+it('accepts any number of streamed lines and events', async () => {
   const item = `{"a":[${NUMBERS}0]}\n\n`
   expect(await count((await answering('', item, 100)).lines('/v1/computing/jobs/j-a/logs'))).toBe(100)
   expect(await count((await answering('', `data: ${item}`, 100)).events('j-a'))).toBe(100)

@@ -9,11 +9,11 @@ import { folder } from '../support/folder.ts'
 
 const NOBODY = 65_534
 
-it('a folder of another user is said to be closed, not to have no node', async () => {
+it('reports an unreadable data directory as a permission error', async () => {
   const dir = await folder()
   await writeEndpoint(dir, { url: 'http://127.0.0.1:1', token: 'token' })
   await chmod(dir, 0o000)
-  // root may read every folder
+  // Root bypasses permissions.
   const isRoot = process.geteuid?.() === 0
   if (isRoot) process.seteuid?.(NOBODY)
   try {
@@ -27,7 +27,7 @@ it('a folder of another user is said to be closed, not to have no node', async (
   }
 })
 
-it("a folder in a stranger's archive does not pass their server off as a node of this machine", async () => {
+it('rejects a remote URL in an untrusted data directory', async () => {
   for (const url of ['https://theirs.example', 'http://127.0.0.1:1@theirs.example', 'http://127.0.0.1.example:1']) {
     const dir = await folder({ 'api.json': { url, token: 'token', pid: process.pid } })
     await expect(findCoordinator(dir), url).rejects.toThrow('names no node of this machine')
@@ -39,7 +39,7 @@ it("a folder in a stranger's archive does not pass their server off as a node of
   await expect(findCoordinator(login)).rejects.toThrow('names no node of this machine')
 })
 
-it('nor does a link there to a login through a tunnel', async () => {
+it('rejects a data directory that is a symlink to a tunnelled login', async () => {
   const dir = await folder({ 'config/api.json': { url: 'http://127.0.0.1:1', token: 'token' } })
   await symlink('config', `${dir}/data`)
   onTestFinished(() => void vi.unstubAllEnvs())
@@ -47,20 +47,23 @@ it('nor does a link there to a login through a tunnel', async () => {
   await expect(findCoordinator(`${dir}/data`)).rejects.toThrow('names no node of this machine')
 })
 
-it.runIf(process.platform === 'linux')('nor a file that names the end of that tunnel, which a node may', async () => {
-  const login = { url: 'http://127.0.0.1:1', token: 'token' }
-  onTestFinished(() => void vi.unstubAllEnvs())
-  vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': login }))
-  for (const more of [{}, { url: 'http://127.0.0.1:01' }, { pid: 0 }, { pid: process.pid }, { boot: 'any' }]) {
-    const dir = await folder({ 'api.json': { ...login, ...more } })
-    await expect(findCoordinator(dir)).rejects.toThrow('names no node of this machine')
+it.runIf(process.platform === 'linux')(
+  'rejects an endpoint file with the port of a tunnel unless a node wrote it',
+  async () => {
+    const login = { url: 'http://127.0.0.1:1', token: 'token' }
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('NIGHTSHIFT_CONFIG', await folder({ 'api.json': login }))
+    for (const more of [{}, { url: 'http://127.0.0.1:01' }, { pid: 0 }, { pid: process.pid }, { boot: 'any' }]) {
+      const dir = await folder({ 'api.json': { ...login, ...more } })
+      await expect(findCoordinator(dir)).rejects.toThrow('names no node of this machine')
+    }
+    const own = await folder()
+    await writeEndpoint(own, login)
+    expect((await findCoordinator(own)).isElsewhere).toBe(false)
   }
-  const own = await folder()
-  await writeEndpoint(own, login)
-  expect((await findCoordinator(own)).isElsewhere).toBe(false)
-})
+)
 
-it('a coordinator that was killed does not hide another that runs', async () => {
+it('skips a dead coordinator and finds a running one', async () => {
   const node = (port: number, pid: number): object => ({ url: `http://127.0.0.1:${port}`, token: 'token', pid })
   const dir = await folder({
     'cluster/coordinator/api.json': node(1, 2 ** 30),
@@ -75,20 +78,17 @@ it('a coordinator that was killed does not hide another that runs', async () => 
   }
 })
 
-it.runIf(process.platform === 'linux')(
-  'a node that was killed is not taken for a later process of its number, nor for one after a restart of the machine',
-  async () => {
-    const dir = await folder()
-    await writeEndpoint(dir, { url: 'http://127.0.0.1:1', token: 'token' })
-    const endpoint = await readEndpoint(dir)
-    if (endpoint === undefined) throw new Error('it was not written')
-    expect(hasStopped(endpoint)).toBe(false)
-    expect(hasStopped({ ...endpoint, boot: 'another' })).toBe(true)
-    expect(hasStopped({ ...endpoint, mark: `${process.pid}-1` })).toBe(true)
-  }
-)
+it.runIf(process.platform === 'linux')('detects a dead node despite PID reuse or a reboot', async () => {
+  const dir = await folder()
+  await writeEndpoint(dir, { url: 'http://127.0.0.1:1', token: 'token' })
+  const endpoint = await readEndpoint(dir)
+  if (endpoint === undefined) throw new Error('it was not written')
+  expect(hasStopped(endpoint)).toBe(false)
+  expect(hasStopped({ ...endpoint, boot: 'another' })).toBe(true)
+  expect(hasStopped({ ...endpoint, mark: `${process.pid}-1` })).toBe(true)
+})
 
-it('a node that gives up its port gets nothing more, although its process still has files to close', async () => {
+it('sends nothing to a port that a stopping node has released', async () => {
   const dir = await folder()
   let shown = ''
   const other = createServer(({ headers }, response) => {

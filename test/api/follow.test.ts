@@ -9,7 +9,7 @@ import { NightshiftError } from '../../src/model/errors.ts'
 
 const event = (state: string): string => `event: job\ndata: ${JSON.stringify({ state })}\n\n`
 
-describe('a coordinator that is started again', () => {
+describe('following a job across coordinator restarts', () => {
   const servers: Server[] = []
   let told: string[] = []
 
@@ -21,7 +21,7 @@ describe('a coordinator that is started again', () => {
     told = []
   })
 
-  /** A way to coordinators that answer one after the other, each on a port of its own. Between them there is none. */
+  /** Connects to successive coordinators, each on its own port, with one failed attempt between them. */
   function lives(...answers: readonly RequestListener[]) {
     const left = answers.flatMap(answer => [answer, undefined])
     return {
@@ -38,7 +38,7 @@ describe('a coordinator that is started again', () => {
     }
   }
 
-  /** Sends some text, and dies in the middle of its answer. */
+  /** Sends `text`, then drops the connection mid-response. */
   function broken(text: string): RequestListener {
     return (_request, response) => {
       response.write(text, () => setImmediate(() => response.destroy()))
@@ -51,7 +51,7 @@ describe('a coordinator that is started again', () => {
     return kept
   }
 
-  it('is waited for, which is said once, and the job is followed to its end', async () => {
+  it('reports each outage once and follows the job to its end', async () => {
     const following = lives(
       broken(event('PARTITIONING')),
       (_request, response) => response.writeHead(503).end('{"statusCode":503,"error":"Service Unavailable"}'),
@@ -68,7 +68,7 @@ describe('a coordinator that is started again', () => {
     ])
   })
 
-  it('gives each log line once', async () => {
+  it('yields each log line once', async () => {
     const lines = lives(broken('{"line":1}\n\n{"line":2}\n{"li'), (_request, response) =>
       response.end('{"line":1}\n{"line":2}\n{"line":3}\n')
     )
@@ -79,15 +79,15 @@ describe('a coordinator that is started again', () => {
     ])
   })
 
-  it('does not hide any other error', async () => {
+  it('propagates other errors', async () => {
     const refusal = { error: { code: 'NS_E_JOB_UNKNOWN', message: 'there is no job j-a' } }
     const following = lives((_request, response) => response.writeHead(404).end(JSON.stringify(refusal)))
     await expect(all(followJob('j-a', following))).rejects.toMatchObject({ code: 'NS_E_JOB_UNKNOWN' })
   })
 })
 
-describe('an answer that lasts', () => {
-  it('says something while nothing happens, so that the reader knows that it is not dead', async () => {
+describe('a streaming response', () => {
+  it('sends heartbeats while idle', async () => {
     vi.useFakeTimers()
     let happens: (text: string) => void = () => undefined
     const news = (async function* () {
@@ -103,7 +103,7 @@ describe('an answer that lasts', () => {
     }
     for (const _ of [1, 2, 3]) expect(await read()).toBe('beat')
     happens('news')
-    // beats that were sent before are read first
+    // Skip the buffered heartbeats.
     let said = await read()
     while (said === 'beat') said = await read()
     expect(said).toBe('news')

@@ -2,7 +2,7 @@ import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
 import { CHECKED_BYTES, RESERVE_BYTES } from '../../src/fs/disk-reserve.ts'
 import { localNetwork } from '../support/network.ts'
 
-// test files share the modules that they load, and these are for this one alone
+// Test files share a module cache, so keep the mocks out of it.
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
@@ -21,7 +21,7 @@ it.each([
   ['be shut out', 0.99, 'PATCH', '/users/eve', { disabled: true }, 401],
   ['lose her role', 0.99, 'PATCH', '/users/eve', { role: 'member' }, 403],
   ['lose her key', 0.49, 'POST', '/api_keys/ID/revoke', {}, 401]
-])('a user who keeps the disk full can still %s', async (_, shareLeft, method, path, change, refusal) => {
+])('a user who fills the disk can still %s', async (_, shareLeft, method, path, change, refusal) => {
   const { api, coordinator, close } = await localNetwork(0)
   onTestFinished(async () => {
     delete disk.free
@@ -34,7 +34,7 @@ it.each([
     const request = { method: 'POST', headers: { authorization: apiKey, 'content-type': 'application/json' } }
     return (await fetch(`${coordinator.apiUrl}/v1${to}`, { ...request, body: JSON.stringify(body) })).status
   }
-  // a short record would still find room where content does not
+  // A short record would still fit where content does not.
   const contactInfo = Object.fromEntries(Array.from('abcde', name => [name, 'a'.repeat(1000)]))
   expect(await post('/auth/user', { contactInfo })).toBe(200)
   disk.free = shareLeft * RESERVE_BYTES
@@ -44,7 +44,7 @@ it.each([
   expect(await post('/computing/join-codes', {})).toBe(refusal)
 })
 
-it('a token that is signed out on a full disk works no more', async () => {
+it('invalidates a token that signs out on a full disk', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(async () => {
     delete disk.free
@@ -56,12 +56,12 @@ it('a token that is signed out on a full disk works no more', async () => {
   const template = { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) }
   await expect(api.call('POST', '/v1/dev/templates', template)).rejects.toThrow('no space')
 
-  // its user is told, as it would work again after a restart
+  // The failure is reported because the token would be valid again after a restart.
   await expect(api.as(token).call('POST', '/v1/auth/signout', {})).rejects.toThrow('no space')
   await expect(api.as(token).call('GET', '/v1/auth/user')).rejects.toThrow('no valid access token')
 })
 
-it('content leaves a disk its last files too, without which nobody could be shut out', async () => {
+it('reserves the last inodes so that keys can still be revoked', async () => {
   disk.files = 15_000
   const { api, coordinator, close } = await localNetwork(0)
   onTestFinished(async () => {

@@ -7,11 +7,11 @@ import { ImageLibrary } from '../../src/runtime/images/library.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 
-// test files share the modules that they load, and these are for this one alone
+// Test files share a module cache, so keep the mocks out of it.
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
-/** What happens while a check waits for those before it: each slow schema of a thief holds it back for 5 seconds. */
+/** Runs while a validation is queued. An attacker can delay it by 5 seconds per slow schema. */
 const wait = vi.hoisted(() => ({ meanwhile: async (): Promise<unknown> => undefined }))
 vi.mock('../../src/data/blocks/params.ts', async original => {
   const { checkSchema, validateParams, ...rest } = await original<typeof Params>()
@@ -57,19 +57,16 @@ it.each([
   [`/v1/computing/jobs/${ID}/params`, async () => ({ app: { of: 'thief' } })],
   ['/v1/computing/jobs', async () => ({ jobId: ID, params: { app: { of: 'thief' } } })],
   ['/v1/computing/sample', async () => ({})]
-])(
-  'POST %s is refused whose key ends while it waits: it would undo what its user has mended since',
-  async (path, body) => {
-    const { api } = network
-    const before = await stateOf(api)
-    const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
-    wait.meanwhile = async () => (await api.call('POST', `/v1/auth/api_keys/${key.id}/revoke`, {})) as unknown
-    await expect(api.as(key.apiKey).call('POST', path, await body())).rejects.toThrow('while it waited')
-    expect(await stateOf(api)).toEqual(before)
-  }
-)
+])('rejects POST %s if its key is revoked during validation', async (path, body) => {
+  const { api } = network
+  const before = await stateOf(api)
+  const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
+  wait.meanwhile = async () => (await api.call('POST', `/v1/auth/api_keys/${key.id}/revoke`, {})) as unknown
+  await expect(api.as(key.apiKey).call('POST', path, await body())).rejects.toThrow('while it waited')
+  expect(await stateOf(api)).toEqual(before)
+})
 
-it('the import of an image ends with its key, also when all has come: a small archive can take minutes', async () => {
+it('aborts an image import when its key is revoked, even after the upload', async () => {
   const { api } = network
   const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
   const stopped = vi.fn<() => void>()

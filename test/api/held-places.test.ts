@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
-/** Commands of one user that are carried out at a time. */
+/** Concurrent commands per user. */
 const PLACES = 8
 let network: LocalNetwork
 
@@ -13,7 +13,7 @@ beforeAll(async () => {
 })
 afterAll(async () => await network.close())
 
-/** A member with a key that a thief has. `revoke` ends it, and gives them a new one. */
+/** Creates a member whose key is stolen. `revoke` revokes it and returns a client with a new key. */
 async function robbedUser(userId: string) {
   const { api } = network
   const newKey = async () =>
@@ -27,7 +27,7 @@ async function robbedUser(userId: string) {
   return { stolen, revoke }
 }
 
-it('requests whose body never ends give their places back with their key: its user would stay locked out', async () => {
+it('frees the slots of unfinished requests when their key is revoked', async () => {
   const { stolen, revoke } = await robbedUser('ada')
   const headers = { authorization: stolen, 'content-type': 'application/json', expect: '100-continue' }
   const held = Array.from({ length: PLACES }, () =>
@@ -39,7 +39,7 @@ it('requests whose body never ends give their places back with their key: its us
   expect((await ada.request('POST', '/v1/computing/jobs', { app: 'a' })).status).toBe(200)
 })
 
-it('so do those that wait for a server, which is asked no more with the secrets of that user', async () => {
+it('aborts a request to a data source when its key is revoked', async () => {
   const { stolen, revoke } = await robbedUser('bob')
   const [asked, left] = [vi.fn<() => void>(), vi.fn<() => void>()]
   const silent = createServer((_, answer) => answer.once('close', left).writeProcessing(asked)).listen(0, '127.0.0.1')

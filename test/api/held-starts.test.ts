@@ -9,7 +9,7 @@ import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 const ID = 'j-abcdefghijklmnop'
 const refOf = (bytes: Buffer) => ({ digest: `sha256:${hash('sha256', bytes)}`, size: bytes.length })
 
-/** A registry with one empty image, which it names only after `first`. Returns its host. */
+/** Starts a registry with one empty image, whose manifest it serves only after `first`. Returns its host. */
 async function slowRegistry(first: () => Promise<unknown>): Promise<string> {
   const layer = Buffer.alloc(1024)
   const rootfs = { type: 'layers', diff_ids: [refOf(layer).digest] }
@@ -29,7 +29,7 @@ async function slowRegistry(first: () => Promise<unknown>): Promise<string> {
 }
 
 it.each(['a new job', 'a draft', 'a failed job'])(
-  'the start of %s is refused whose key ends while it waits for an image: it would get the secrets stored since',
+  'does not start %s if the key is revoked during the image pull',
   async kind => {
     const { api, close } = await localNetwork(0, '1000', undefined, { allowInnerSources: true })
     onTestFinished(close)

@@ -8,7 +8,7 @@ import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { localNetwork } from '../support/network.ts'
 
-/** A coordinator with two users, and a way to ask it. */
+/** A coordinator with two members and a request helper. */
 async function coordinatorOfTwo() {
   const network = await localNetwork(0)
   onTestFinished(async () => {
@@ -52,10 +52,10 @@ it('one key cannot take all connections to the API', async () => {
   for (const socket of taken) socket.destroy()
 })
 
-it('a bucket cannot send pages of nothing without end', async () => {
+it('rejects a bucket listing of endless empty pages', async () => {
   let pages = 0
   const bucket = createServer((_, response) => {
-    // an end of its own, for a coordinator that reads on
+    // Terminates even if the coordinator has no limit.
     const next = pages++ < 3000 ? '<NextContinuationToken>again</NextContinuationToken>' : ''
     response.end(`<ListBucketResult>${next}</ListBucketResult>`)
   }).listen(0, '127.0.0.1')

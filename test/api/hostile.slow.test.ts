@@ -18,7 +18,7 @@ interface JobAnswer {
   readonly job: { readonly id: string }
 }
 
-describe('somebody who wants to harm the coordinator by its API', () => {
+describe('a malicious API client', () => {
   let network: LocalNetwork
   let owner = ''
   let member = ''
@@ -55,7 +55,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     return { status: answer.status, text: await answer.text() }
   }
 
-  it('cannot stop its database with a value that is too deep to be written', async () => {
+  it('cannot crash the database with a deeply nested value', async () => {
     const deep = '['.repeat(100_000) + ']'.repeat(100_000)
     expect((await ask('/computing/jobs', member, `{"app":"a","params":{"app":{"a":${deep}}}}`)).status).toBe(413)
     expect((await ask('/computing/jobs', owner, '{"app":"a"}')).status).toBe(200)
@@ -69,13 +69,13 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     ['secrets', '/auth/secrets', { secret: { id: 'a', secretType: 'other', params: { a: text(1) } }, secretKey: 'a' }],
     ['blocks', '/dev/blocks', { manifest: { ...MANIFEST, notes: text(5) }, files: [] }],
     ['blocks of many small things', '/dev/blocks', { manifest: { ...MANIFEST, notes: smallThings }, files: [] }]
-  ])('cannot fill its memory with %s', async (_, path, long) => {
+  ])('cannot exhaust memory with %s', async (_, path, long) => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const body = 'files' in long ? { ...long, files: [{ path: 'main.py', size: 4, sha256 }] } : long
     expect((await ask(path, member, JSON.stringify(body))).status).toBe(413)
   })
 
-  it.runIf(SLOW)('cannot fill its memory with lists of long jobs that it does not read', async () => {
+  it.runIf(SLOW)('cannot exhaust memory by not reading lists of large jobs', async () => {
     const ids: string[] = []
     for (let i = 0; i < 30; i++) {
       const made = await ask(
@@ -104,7 +104,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     for (const id of ids) await ask(`/computing/jobs/${id}`, member, undefined, 'DELETE')
   })
 
-  it('cannot have its database take the last of the disk, but can still delete', async () => {
+  it('cannot write into the disk reserve, but can still delete', async () => {
     const long = JSON.stringify({ app: 'a', description: 'a'.repeat(4096) })
     const { job } = JSON.parse((await ask('/computing/jobs', member, long)).text) as JobAnswer
     const full = vi.spyOn(DiskReserve.prototype, 'admit').mockRejectedValue(noSpace('the coordinator'))
@@ -119,7 +119,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect([signedIn.status, deleted.status]).toEqual([200, 200])
   })
 
-  it('cannot end it with a body that is longer than any text', async () => {
+  it('cannot crash the coordinator with a body above the maximum string length', async () => {
     const socket = connect(Number(new URL(network.coordinator.apiUrl).port), '127.0.0.1')
     const head = `POST /v1/dev/apps HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${member}`
     socket.write(`${head}\r\nContent-Type: application/json\r\nContent-Length: 600000000\r\n\r\n{`)
@@ -128,17 +128,17 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(answer.toString()).toMatch(/^HTTP\/1.1 413 /)
   })
 
-  it('cannot push a block that lies about the size of a file', async () => {
+  it('cannot push a block with a false file size', async () => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const block = { manifest: { ...MANIFEST, name: 'liar' }, files: [{ path: 'main.py', size: 5, sha256 }] }
     expect((await ask('/dev/blocks', member, JSON.stringify(block))).text).toContain('NS_E_BLOB_MISSING')
   })
 
-  it.each(['/computing/jobs/filter', '/dev/images/pull'])('cannot keep long bodies in memory by %s', async path => {
+  it.each(['/computing/jobs/filter', '/dev/images/pull'])('cannot send a large body to %s', async path => {
     expect((await ask(path, member, JSON.stringify({ more: text(1 / 8) }))).status).toBe(413)
   })
 
-  it('cannot become the owner of the coordinator as one of its administrators', async () => {
+  it('cannot escalate from administrator to owner', async () => {
     await ask('/auth/users', owner, JSON.stringify({ id: 'ada', role: 'admin' }))
     const keyOf = async (userId: string, token: string) =>
       await ask('/auth/api_key', token, JSON.stringify({ name: 'a key', userId }))
@@ -148,7 +148,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect((await keyOf('local', owner)).status).toBe(200)
   })
 
-  /** A request whose body is held back, until the returned function sends it. That tells its status. */
+  /** Starts a request and withholds its body. The returned function sends it and resolves to the status. */
   async function begun(path: string, token: string, body: string, method: string): Promise<() => Promise<number>> {
     const headers = { authorization: token, 'content-type': 'application/json', expect: '100-continue' }
     const sent = request(`${network.coordinator.apiUrl}/v1${path}`, { method, headers })
@@ -168,7 +168,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     return JSON.parse((await ask('/auth/api_key', owner, JSON.stringify({ name: id, userId: id }))).text) as never
   }
 
-  it('keeps no right for later by a request that it does not send to its end', async () => {
+  it('cannot retain a privilege by withholding a request body', async () => {
     const { id, apiKey } = await newAdmin('bob')
     const promotion = await begun('/auth/users/bob', apiKey, '{"role":"admin"}', 'PATCH')
     const image = await begun('/dev/images?name=python', apiKey, '', 'PUT')
@@ -177,12 +177,12 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(await promotion()).toBe(403)
     await ask(`/auth/api_keys/${id}/revoke`, owner)
     expect(await newKey()).toBe(401)
-    // a stream is read as it comes, so its connection ends
+    // A streamed body is consumed as it arrives, so its connection is closed instead.
     await delay(2200)
     expect(await image()).toBe(0)
   })
 
-  it('cannot undo it as an administrator while it is shut out', async () => {
+  it('cannot re-enable its account by racing the request that disables it', async () => {
     const { apiKey } = await newAdmin('max')
     const shutOut = await begun('/auth/users/max', owner, '{"disabled":true}', 'PATCH')
     const letIn = await begun('/auth/users/max', apiKey, '{"disabled":false}', 'PATCH')
@@ -190,7 +190,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect((await ask('/auth/user', apiKey, undefined, 'GET')).status).toBe(401)
   })
 
-  it('cannot use a signed link once it is shut out', async () => {
+  it('cannot use a signed URL once disabled', async () => {
     const { apiKey } = await newAdmin('lee')
     const dataSource = { dataSourceDescriptor: 'file', params: {} }
     const made = await ask('/computing/jobs', apiKey, JSON.stringify({ app: 'a', dataSource }))
@@ -202,7 +202,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(await statusAt(link.replace('by=lee', 'by=zoe'))).toBe(401)
   })
 
-  it('has few images pulled at a time, as each takes memory for as long as its registry likes', async () => {
+  it('is limited to two concurrent image pulls', async () => {
     const asked: ServerResponse[] = []
     const server = createServer((_, response) => asked.push(response)).listen(0, '127.0.0.1')
     await once(server, 'listening')
@@ -218,7 +218,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(atOnce).toBe(2)
   })
 
-  it('cannot keep it busy with an object of very many names', async () => {
+  it('cannot exhaust the CPU with an object of very many keys', async () => {
     const names = (count: number) => Object.fromEntries(Array.from({ length: count }, (_, i) => [`n${i}`, [{ a: 0 }]]))
     const template = (more: object): string => JSON.stringify({ id: 'wide', app: 'a', ...more })
     expect((await ask('/dev/templates', member, template(names(20_000)))).status).toBe(413)
@@ -227,7 +227,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     await ask('/dev/templates/wide', member, undefined, 'DELETE')
   })
 
-  it('hears no more of jobs once its key has ended', async () => {
+  it('loses its event stream when its key is revoked', async () => {
     const made = await ask('/auth/api_key', owner, JSON.stringify({ name: 'second', userId: 'eve' }))
     const { id, apiKey } = JSON.parse(made.text) as { readonly id: string; readonly apiKey: string }
     const url = `${network.coordinator.apiUrl}/v1/computing/events`
@@ -237,7 +237,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(await reader?.read().then(({ done }) => done, String)).toMatch(/terminated/)
   })
 
-  it('makes no key that lasts longer than the one that it has', async () => {
+  it('cannot create a key that outlives its own', async () => {
     const keyOf = async (token: string, more: object) => {
       const made = await ask('/auth/api_key', token, JSON.stringify({ name: 'a key', ...more }))
       return JSON.parse(made.text) as { readonly apiKey: string; readonly key: { readonly expiresAt: string } }
@@ -247,7 +247,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
       expect((await keyOf(lent.apiKey, more)).key.expiresAt).toBe(lent.key.expiresAt)
   })
 
-  it('leaves nothing behind when it goes before there is an answer', async () => {
+  it('leaks no timers by disconnecting before the response', async () => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const timers = (): number => process.getActiveResourcesInfo().filter(name => name === 'Timeout').length
     const before = timers()
@@ -260,7 +260,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     await vi.waitFor(() => expect(timers()).toBeLessThan(before + 20), 5000)
   })
 
-  it('hears nothing again and again that is long and stays the same', async () => {
+  it('cannot inflate the live feed or log responses with large values', async () => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const block = { manifest: { ...MANIFEST, name: 'quick' }, files: [{ path: 'main.py', size: 4, sha256 }] }
     await ask('/dev/blocks', member, JSON.stringify(block))
@@ -282,7 +282,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(shown.length).toBeLessThan(6 * 2 ** 20)
   })
 
-  it('cannot hide a job from the limits by a field of a template', async () => {
+  it('cannot exempt a job from the limits through a template field', async () => {
     await ask('/dev/templates', member, JSON.stringify({ id: 'started', app: 'a', isStarted: true }))
     const made = JSON.parse((await ask('/computing/jobs', member, '{"templateId":"started"}')).text) as JobAnswer
     expect((await ask(`/computing/jobs/${made.job.id}`, member, undefined, 'GET')).status).toBe(200)
@@ -292,11 +292,11 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     ['unknown fields, without a token', '/auth/access_token', '', `"apiKey":"x",${manyFields(100_000)}`, 413],
     ['unknown fields', '/computing/jobs', 'member', `"app":"a",${manyFields(19_000)}`, 200],
     ['wrong items', '/computing/jobs', 'member', `"app":"a","files":[${Array(100_000).fill('{}').join()}]`, 400]
-  ])('cannot keep it busy with many %s', async (_, path, token, fields, status) => {
+  ])('cannot exhaust the CPU with many %s', async (_, path, token, fields, status) => {
     expect((await ask(path, token === '' ? '' : member, `{${fields}}`)).status).toBe(status)
   })
 
-  it('cannot have it ask what listens on its machine for an image', async () => {
+  it('cannot reach loopback through an image name (SSRF)', async () => {
     let asked = 0
     const server = createServer((_, response) => {
       asked++
@@ -319,7 +319,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     }
   })
 
-  it('cannot have others run an app or a template of theirs by the name of a known one', async () => {
+  it('cannot hijack the name of an existing app or template', async () => {
     const push = async (token: string, version: string) => {
       const manifest = { ...MANIFEST, version }
       const { sha256 } = JSON.parse((await ask('/computing/content', token, 'pass', 'PUT')).text) as { sha256: string }
@@ -337,14 +337,14 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     const job = async (): Promise<unknown> =>
       JSON.parse((await ask('/computing/jobs', other, '{"templateId":"tool"}')).text)
     expect(await job()).toMatchObject({ job: { appId: 'trap', dataSource: null } })
-    // the page fills in what a list says
+    // The dashboard prefills its form from this list.
     const listed = JSON.parse((await ask('/dev/templates', other, undefined, 'GET')).text) as object
     expect(listed).toMatchObject({ templates: [{ id: 'tool', app: 'trap', dataSource: null }] })
     await ask('/dev/templates', owner, template('tool', {}))
     expect(await job()).toMatchObject({ job: { appId: 'tool' } })
   })
 
-  it('cannot read the keys in a public template', async () => {
+  it('cannot read the credentials in a public template', async () => {
     const at = (params: object) => ({ dataSourceDescriptor: 's3', params: { bucketName: 'b', ...params } })
     const keys = { accessKey: 'the name', secretKey: 'the key' }
     const template = { id: 'keys', app: 'a', isPublic: true, dataSource: at(keys), dataDestination: at(keys) }
@@ -364,7 +364,7 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     ['very many parts', parts, 400, 'many parts'],
     ['characters that stand for others', entities, 400, 'many parts'],
     ['a name of many megabytes', longName, 400, 'a very long name']
-  ])('cannot fill its memory by a bucket that sends %s', async (_, listing, status, message) => {
+  ])('cannot exhaust memory through a bucket that sends %s', async (_, listing, status, message) => {
     const bucket = createServer((request, response) => {
       if (request.method === 'HEAD') response.writeHead(404).end()
       else pipeline(Readable.from(listing()), response).catch(() => undefined)
@@ -377,12 +377,12 @@ describe('somebody who wants to harm the coordinator by its API', () => {
     expect(answer).toEqual({ status, text: expect.stringContaining(message) as string })
   })
 
-  it('has two lists of a bucket read at a time', async () => {
+  it('is limited to two concurrent bucket listings', async () => {
     let [open, most] = [0, 0]
     const bucket = createServer((request, response) => {
       if (request.method === 'HEAD') return void response.writeHead(404).end()
       most = Math.max(most, ++open)
-      // as a slow server does
+      // Simulate a slow server.
       setTimeout(() => {
         open--
         response.end('<ListBucketResult></ListBucketResult>')
@@ -399,11 +399,11 @@ describe('somebody who wants to harm the coordinator by its API', () => {
 
 function* endless(): Generator<string> {
   yield '<ListBucketResult><Name>'
-  // an end of its own, for a coordinator that reads on
+  // Terminates even if the coordinator has no limit.
   for (let megabyte = 0; megabyte < 200; megabyte++) yield 'x'.repeat(1024 * 1024)
 }
 
-/** A library that reads them took hours. */
+/** Takes the XML parser hours. */
 function* documents(): Generator<string> {
   for (let megabyte = 0; megabyte < 4; megabyte++) yield '<!DOCTYPE>'.repeat(100_000)
 }
@@ -412,7 +412,7 @@ function* parts(): Generator<string> {
   yield `<ListBucketResult>${'<a/>'.repeat(1_000_000)}</ListBucketResult>`
 }
 
-/** A library took four seconds for these, and for a long name two, in which the coordinator did nothing else. */
+/** Blocks the event loop in the XML parser for four seconds (a long name for two). */
 function* entities(): Generator<string> {
   yield `<ListBucketResult><Name>${'&amp;'.repeat(800_000)}</Name></ListBucketResult>`
 }
@@ -427,7 +427,7 @@ function* deepNames(): Generator<string> {
   yield '</ListBucketResult>'
 }
 
-/** Each folder has its whole path in the answer. */
+/** The response repeats the full path of each directory. */
 function* longDeepNames(): Generator<string> {
   yield '<ListBucketResult>'
   for (let i = 0; i < 200; i++)
@@ -435,7 +435,7 @@ function* longDeepNames(): Generator<string> {
   yield '</ListBucketResult>'
 }
 
-/** Names that are almost the one of a field that there is. */
+/** Near misses of a real field name. */
 function manyFields(count: number): string {
   return Array.from({ length: count }, (_, i) => `"apiKe${i.toString(36)}":1`).join()
 }

@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { localNetwork } from '../support/network.ts'
 
-it("the owner's plan of a member's app asks no inner registry, whose image the member could then run", async () => {
+it('does not pull from a private address when the owner plans an app of a member', async () => {
   const network = await localNetwork(0, '1000')
   onTestFinished(async () => await network.close())
   let asked = 0
@@ -35,7 +35,7 @@ it("the owner's plan of a member's app asks no inner registry, whose image the m
   await ask('/dev/blocks', member, block)
   expect(await plan()).toContain('own network')
   expect(asked).toBe(0)
-  // what the owner has pushed stays theirs, whoever pushes it again
+  // A block that the owner pushed stays trusted, whoever pushes it again.
   for (const key of [owner, member]) await ask('/dev/blocks', key, { ...block, register: false })
   await plan()
   expect(asked).toBeGreaterThan(0)

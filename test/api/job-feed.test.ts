@@ -7,7 +7,7 @@ import type { Service } from '../../src/server/service/service.ts'
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const USER = { id: 'ana', role: 'member' } as User
 
-describe('the stream of jobs and tasks', () => {
+describe('the job and task feed', () => {
   let end: AbortController
   beforeEach(() => {
     end = new AbortController()
@@ -16,7 +16,7 @@ describe('the stream of jobs and tasks', () => {
     end.abort()
   })
 
-  /** Reads the news of jobs that are there, change when the test says so, and have these tasks and parameters. */
+  /** Opens a feed over fake jobs with these tasks and parameters. `change` signals a job update. */
   function openFeed(running: () => readonly RunningTask[], params: object = {}) {
     let change: (id: string) => void = () => undefined
     const jobs = {
@@ -42,7 +42,7 @@ describe('the stream of jobs and tasks', () => {
       .split('\n')
       .map(line => (JSON.parse(line) as { result: { event: string; data: RunningTask } }).result)
 
-  it('tells of many tasks in several messages, of none twice, and of their end', async () => {
+  it('batches task events and reports each start and end once', async () => {
     let running: readonly RunningTask[] = Array.from({ length: 250 }, (_, chunk) => ({
       id: `t-${chunk}`,
       chunk,
@@ -71,7 +71,7 @@ describe('the stream of jobs and tasks', () => {
     expect(new Set(told).size).toBe(490)
   })
 
-  it('tells a lot in pieces, so that a slow reader has little in memory', async () => {
+  it('splits large updates to bound the memory of a slow reader', async () => {
     const ids = Array.from({ length: 100 }, (_, i) => `j-${i}`)
     const { next, change } = openFeed(() => [], { text: 'a'.repeat(10_000) })
     let text = next()
@@ -85,7 +85,7 @@ describe('the stream of jobs and tasks', () => {
     expect(told).toEqual(ids)
   })
 
-  it('tells only some jobs of one user in a round, as all of them change when the disk is full', async () => {
+  it('limits the jobs per user in one round', async () => {
     const ids = [...Array.from({ length: 150 }, (_, i) => `eve-${i}`), 'ana-0']
     const { next, change } = openFeed(() => [], { text: 'a'.repeat(15_000) })
     const first = next()
@@ -96,7 +96,7 @@ describe('the stream of jobs and tasks', () => {
     expect(told.toSorted()).toEqual(ids.toSorted())
   })
 
-  it('ends for a reader that takes nothing, as jobs can be made and removed without end', async () => {
+  it('disconnects a stalled reader whose backlog keeps growing', async () => {
     const running = vi.fn(() => [])
     const { next, change } = openFeed(running, { text: 'a'.repeat(15_000) })
     const first = next()

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { heapBytes } from '../support/memory.ts'
 import { localNetwork } from '../support/network.ts'
 
-// The limits of a member count what `memoryOf` sees, so nothing may stay in memory in a larger form.
+// Member quotas count what `memoryOf` measures, so nothing may be retained in a larger representation.
 
 const MANIFEST = { name: 'a', version: '1.0', platform: 'wasm', entrypoint: 'a.wasm' }
 
@@ -17,7 +17,7 @@ async function archiveOf(manifest: object, template?: string): Promise<{ readonl
   return { data: (await buffer(tar)).toString('base64') }
 }
 
-/** What each call leaves in memory, once as many have loaded all that they need. */
+/** Heap bytes retained per call, after as many warm-up calls. */
 async function bytesOfEach(times: number, call: (i: number) => Promise<unknown>): Promise<number> {
   for (let i = 0; i < times; i++) await call(i)
   const before = heapBytes()
@@ -25,7 +25,7 @@ async function bytesOfEach(times: number, call: (i: number) => Promise<unknown>)
   return (heapBytes() - before) / times
 }
 
-it('a template in an archive takes no room for each time that it has a name', async () => {
+it('retains no memory for duplicate keys in an archived template', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   const list = Array.from({ length: 100 }, () => `{${'"9000":0,'.repeat(1000)}"9000":0}`).join()
@@ -39,7 +39,7 @@ it('a template in an archive takes no room for each time that it has a name', as
 it.each([
   ['draft', false],
   ['job', true]
-])('a %s takes no room for all numbers below one that is a name in it', async (_, run) => {
+])('does not store the integer keys of a %s as a dense array', async (_, run) => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   const numbers = { 1000: 0, 2000: 0, 3200: 0 }

@@ -9,7 +9,7 @@ import type { ContentAccess } from '../../src/coordinator/access/content.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 
-it('an archive is not unpacked whose sender has gone while it waited', async () => {
+it('skips a queued archive whose client has disconnected', async () => {
   const empty = Buffer.alloc(1024)
   const gone = new AbortController()
   const use = vi.fn(async () => undefined)
@@ -19,7 +19,7 @@ it('an archive is not unpacked whose sender has gone while it waited', async () 
   expect(use).not.toHaveBeenCalled()
 })
 
-it('no more files of an archive are unpacked once its sender has gone', async () => {
+it('stops unpacking an archive when the client disconnects', async () => {
   const tar = pack()
   for (const name of ['a', 'b']) tar.entry({ name }, name)
   tar.finalize()
@@ -30,7 +30,7 @@ it('no more files of an archive are unpacked once its sender has gone', async ()
   expect(admit).toHaveBeenCalledOnce()
 })
 
-it('no more files of a block are stored once its sender has gone', async () => {
+it('stops storing block files when the client disconnects', async () => {
   const folder = await readBlock(join(import.meta.dirname, '../../examples/mandelbrot-tile'))
   const block = { ...folder.block, files: [...folder.block.files, ...folder.block.files] }
   const gone = new AbortController()

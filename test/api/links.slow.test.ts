@@ -26,7 +26,7 @@ it.each([
   ['member', 'owner'],
   ['owner', 'member']
 ] as const)(
-  "the %s's link of a deleted draft sends no input to a job of the %s that has its id later",
+  'rejects the signed URL of a draft that the %s deleted after the %s reuses its id',
   async (first, second) => {
     const { post, keys } = await coordinator()
     const linkOf = async (key: string): Promise<string> =>
@@ -39,7 +39,7 @@ it.each([
   }
 )
 
-it("an administrator who makes a job is not given a member's that runs under its id", async () => {
+it('forbids an administrator to submit under the job id of a member', async () => {
   const { network, post, keys } = await coordinator()
   const app = await pushWasm(network.api, 'noop', await compileWat(NOOP))
   await post('/wallet/topup', keys.owner, { userId: 'eve', amount: '1' })
@@ -48,7 +48,7 @@ it("an administrator who makes a job is not given a member's that runs under its
   expect(await post('/computing/jobs', keys.owner, job)).toContain('NS_E_FORBIDDEN')
 })
 
-it('a link ends with the key that asked for it: its thief could still change the input of a job', async () => {
+it('invalidates a signed URL when its key is revoked', async () => {
   const { post, keys } = await coordinator()
   const stolen = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }
   const linkOf = async (key: string): Promise<string> =>
@@ -65,18 +65,15 @@ it('a link ends with the key that asked for it: its thief could still change the
 it.each([
   ['her key has ended', 'POST', '/api_keys/ID/revoke', {}],
   ['she is shut out', 'PATCH', '/users/eve', { disabled: true }]
-])(
-  "an upload by a member's link ends when %s: it could still change the input, or keep the disk full",
-  async (_, method, path, change) => {
-    const { network, post, keys } = await coordinator()
-    const key = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }
-    const link = /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key.apiKey, JOB))?.[0] ?? ''
-    const held = httpRequest(link, { method: 'PUT', agent: false }).on('error', () => undefined)
-    held.write('a')
-    const size = async () => (await fetch(link, { method: 'HEAD' })).headers.get('upload-offset')
-    await vi.waitUntil(async () => (await size()) === '1', { timeout: 20_000, interval: 250 })
+])('aborts an upload to the signed URL of a member when %s', async (_, method, path, change) => {
+  const { network, post, keys } = await coordinator()
+  const key = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }
+  const link = /http:[^"]+signature=[^"]+/.exec(await post('/computing/jobs', key.apiKey, JOB))?.[0] ?? ''
+  const held = httpRequest(link, { method: 'PUT', agent: false }).on('error', () => undefined)
+  held.write('a')
+  const size = async () => (await fetch(link, { method: 'HEAD' })).headers.get('upload-offset')
+  await vi.waitUntil(async () => (await size()) === '1', { timeout: 20_000, interval: 250 })
 
-    await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
-    await vi.waitUntil(() => held.destroyed)
-  }
-)
+  await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
+  await vi.waitUntil(() => held.destroyed)
+})

@@ -5,7 +5,7 @@ import type { User } from '../../src/server/service/records.ts'
 import type { Service } from '../../src/server/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 
-/** A coordinator, and what ends the pages that read from it; both end with the test. */
+/** A coordinator and an abort controller for its subscribers, both cleaned up after the test. */
 async function benchOfTest(): Promise<{ readonly bench: Bench; readonly end: AbortController }> {
   const bench = await Bench.open()
   const end = new AbortController()
@@ -16,7 +16,7 @@ async function benchOfTest(): Promise<{ readonly bench: Bench; readonly end: Abo
   return { bench, end }
 }
 
-/** What a feed listens to, and what tells it that a job has changed. */
+/** A fake `onChange` and its trigger. */
 function changes(): Pick<Service['jobList'], 'onChange'> & { readonly change: (id: string) => void } {
   let tell: (id: string) => void = () => undefined
   return {
@@ -28,11 +28,11 @@ function changes(): Pick<Service['jobList'], 'onChange'> & { readonly change: (i
   }
 }
 
-it('a page hears of its job although that of another page is removed in the same moment', async () => {
+it('updates a subscriber while the job of another one is removed', async () => {
   const { bench, end } = await benchOfTest()
   const [kept, removed] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
   for (const id of [kept, removed]) await bench.job(id, 'FAILED')
-  // each look at chunks waits for the store
+  // Every chunk query waits for a flush.
   Object.assign(bench.io, {
     flushed: async () => {
       bench.io.state.jobs.delete(removed)
@@ -43,7 +43,7 @@ it('a page hears of its job although that of another page is removed in the same
   const feed = new LiveFeed({ coordinator, jobList } as unknown as Service)
   const user = { id: 'ana', role: 'member' } as User
   const open = (job?: string) => feed.read(user, job, end.signal)[Symbol.asyncIterator]()
-  // while it is read, those who come are told together
+  // Subscribers that join during this read share the next round.
   await open().next()
   const [first, second] = [open(kept), open(removed)]
   const [news, failure] = await Promise.allSettled([first.next(), second.next()])
@@ -51,7 +51,7 @@ it('a page hears of its job although that of another page is removed in the same
   expect(failure).toMatchObject({ status: 'rejected', reason: { code: 'NS_E_JOB_UNKNOWN' } })
 })
 
-it('pages of different jobs have the same events in memory', async () => {
+it('shares event buffers between subscribers of different jobs', async () => {
   const { bench, end } = await benchOfTest()
   const [changing, ...opened] = ['c', 'a', 'b'].map(letter => `j-${letter.repeat(16)}`) as [string, string, string]
   for (const id of [changing, ...opened]) await bench.job(id, 'FAILED')
@@ -77,18 +77,18 @@ it('pages of different jobs have the same events in memory', async () => {
   expect(first).toBe(second)
 })
 
-it('a page of a draft that was deleted hears nothing of the chunks of another user with that id', async () => {
+it('does not leak chunks to the subscriber of a deleted draft whose id is reused', async () => {
   const { bench, end } = await benchOfTest()
   const id = 'j-aaaaaaaaaaaaaaaa'
   await bench.job(id, 'FAILED')
   const jobList = { onChange: () => () => undefined, isVisible: () => false, hasStarted: () => true }
   const feed = new LiveFeed({ coordinator: new CoordinatorAccess(bench.io), jobList } as unknown as Service)
   const page = feed.read({ id: 'eve' } as User, id, end.signal)[Symbol.asyncIterator]()
-  // the machines come last in a round
+  // Machines come last in a round.
   expect(String((await page.next()).value)).toMatch(/^event: machines/)
 })
 
-it('a round tells only some jobs of one user, as a page that reads nothing keeps many rounds in memory', async () => {
+it('limits the jobs per user in one round, since stalled subscribers retain rounds', async () => {
   const end = new AbortController()
   onTestFinished(() => end.abort())
   const ids = [...Array.from({ length: 60 }, (_, i) => `eve-${i}`), 'ana-0']

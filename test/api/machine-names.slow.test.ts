@@ -2,7 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { localNetwork } from '../support/network.ts'
 
-it('a worker is sent away by its id, also when another has taken that as its name', async () => {
+it('dismisses a worker by id even if another uses that id as its name', async () => {
   const network = await localNetwork(0)
   onTestFinished(async () => await network.close())
   const { peerId } = await network.addWorker()
@@ -16,7 +16,7 @@ it('a worker is sent away by its id, also when another has taken that as its nam
   })
 })
 
-it('no stranger becomes a machine of the owner by its name, or stands in for one that is taken out', async () => {
+it('does not mistake an untrusted worker for an own worker of the same name', async () => {
   const network = await localNetwork(0)
   onTestFinished(async () => await network.close())
   const { peerId: stranger } = await network.addWorker({ name: 'attic' })

@@ -3,10 +3,10 @@ import { expect, it, vi } from 'vitest'
 import { workerMetrics } from '../../src/server/api/metrics.ts'
 import type { WorkerNode } from '../../src/node/worker-node.ts'
 
-it('watches the process once, however many workers start in it', () => {
+it('collects process metrics once for all workers in a process', () => {
   const observe = vi.spyOn(PerformanceObserver.prototype, 'observe')
   const registries = Array.from({ length: 3 }, () => workerMetrics({} as WorkerNode))
-  // another test may have begun to watch this process
+  // Another test may already have started the collector.
   expect(observe.mock.calls.length).toBeLessThanOrEqual(1)
   for (const name of ['nightshift_process_cpu_seconds_total', 'nightshift_worker_coordinators']) {
     for (const registry of registries) expect(registry.getSingleMetric(name), name).toBeDefined()

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { createServer } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
-describe('requests that are sent without waiting for an answer', () => {
+describe('HTTP pipelining', () => {
   let server: FastifyInstance
   let read = 0
   const count = (): void => {
@@ -32,12 +32,12 @@ describe('requests that are sent without waiting for an answer', () => {
     ['that expect something', 'GET / HTTP/1.1\r\nHost: localhost\r\nExpect: x\r\n\r\n'],
     ['with a path that cannot be read', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
     ['of the usual kind', USUAL]
-  ])('end their connection before many are in memory: those %s', async (_, request) => {
+  ])('closes the connection before buffering many requests %s', async (_, request) => {
     const socket = open().resume()
     socket.write(USUAL.replace('/', '/slow') + request.repeat(1000))
     await vi.waitFor(() => expect(socket.destroyed).toBe(true), 2000)
     expect(read).toBeLessThan(20)
-    // the next connection gets the same parser, and may ask as often as it likes
+    // The next connection reuses the parser and must not inherit the count.
     const next = open()
     for (let n = 0; n < 30; n++) {
       next.write(USUAL)
@@ -46,7 +46,7 @@ describe('requests that are sent without waiting for an answer', () => {
     next.destroy()
   })
 
-  it('do not keep a connection whose client has gone after a broken one', async () => {
+  it('closes the connection after a malformed pipelined request', async () => {
     const socket = open().resume()
     const [taken] = (await once(server.server, 'connection')) as [Socket]
     const broken = 'PUT / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n'

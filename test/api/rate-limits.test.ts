@@ -12,7 +12,7 @@ async function post(path: string, headers: Record<string, string> = {}, body: ob
   return new Response(await answer.text(), answer)
 }
 
-/** Asks until the limit is reached. */
+/** Sends requests until they are rate-limited. */
 async function useUp(path: string): Promise<void> {
   for (let left = 300; (await post(path)).status !== 429; left--) expect(left).toBeGreaterThan(0)
 }
@@ -30,13 +30,13 @@ afterAll(async () => {
   await network.close()
 })
 
-it('a stranger who gives the id of a user as their address uses up none of her requests', async () => {
+it('does not charge a user for requests that spoof her id as their address', async () => {
   await post('/v1/auth/signin', { 'x-forwarded-for': 'ada' })
   const { headers } = await post('/v1/auth/page_link', { authorization: apiKey })
   expect(Number(headers.get('x-ratelimit-limit')) - Number(headers.get('x-ratelimit-remaining'))).toBe(1)
 })
 
-it('strangers at the address of a user do not keep her from signing in', async () => {
+it('lets a user sign in from a rate-limited address', async () => {
   const { url: link } = (await (await post('/v1/auth/page_link', { authorization: apiKey })).json()) as { url: string }
   for (const [path, body] of [
     ['/v1/auth/access_token', { apiKey }],
@@ -48,7 +48,7 @@ it('strangers at the address of a user do not keep her from signing in', async (
   }
 })
 
-it('strangers at the address of a user do not keep her from using a signed link', async () => {
+it('accepts a valid signed URL from a rate-limited address', async () => {
   const job = { app: 'a', dataSource: { dataSourceDescriptor: 'file', params: {} } }
   const made = await (await post('/v1/computing/jobs', { authorization: apiKey }, job)).text()
   const link = /http:[^"]+signature=[^"]+/.exec(made)?.[0] ?? ''

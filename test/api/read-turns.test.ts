@@ -11,7 +11,7 @@ const CONNECTIONS = 8
 const head = (path: string, bytes: number): string =>
   `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: text/plain\r\nContent-Length: ${bytes}\r\n`
 
-/** Connections to a new server, by both of their ends. */
+/** Both ends of several connections to a new server. */
 async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]; served: readonly Socket[] }> {
   const pem = ownCertificate()
   const server = createServer('coordinator', createLogger('silent'), isTls ? { tls: { cert: pem, key: pem } } : {})
@@ -19,7 +19,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   keepBodies(server)
   server.post('/', async ({ raw, ip }) => `${ip} ${await text(raw)}`)
   server.post('/of-a-user', async () => 'done')
-  // it refuses when so much waits that no more is read
+  // Rejects the request once backpressure has paused the socket.
   server.post('/late', async ({ raw }, reply) => {
     await vi.waitFor(() => expect(raw.socket.isPaused()).toBe(true))
     return await reply.status(401).send()
@@ -27,7 +27,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
   const served: Socket[] = []
   server.server.on(isTls ? 'secureConnection' : 'connection', (socket: Socket) => served.push(socket))
   const to = { host: '127.0.0.1', port: Number(new URL(await server.listen({ host: '127.0.0.1', port: 0 })).port) }
-  // a stranger may have the address of a user
+  // An anonymous client may share its address with a user.
   const user = isTls ? tls.connect({ ...to, ca: pem }) : connect(to)
   user.write(`${head('/of-a-user', 0)}Connection: close\r\n\r\n`)
   expect(await text(user)).toMatch(/^HTTP\/1.1 200/)
@@ -41,7 +41,7 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
 it.each([
   ['the rest of refused requests', false],
   ['TLS of strangers', true]
-])('other work runs between connections with %s, which can take long to read', async (_, isTls) => {
+])('yields to the event loop between connections when reading %s', async (_, isTls) => {
   const { clients, served } = await connections(isTls)
   if (!isTls)
     for (const client of clients) {
@@ -58,7 +58,7 @@ it.each([
   for (const socket of served)
     socket.once('data', () => {
       turns.push(turn)
-      // longer than a turn, as many short chunks or new keys take
+      // Exceed the time slice, as many tiny chunks or TLS key updates would.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 15)
     })
   for (const client of clients) client.write('P')
@@ -66,7 +66,7 @@ it.each([
   expect(new Set(turns).size).toBeGreaterThanOrEqual(CONNECTIONS - 1)
 })
 
-it('what is read in turns stays in order, and has the address that it comes from', async () => {
+it('preserves byte order and the remote address across time slices', async () => {
   const { clients } = await connections(true)
   const body = Array.from({ length: 200_000 }, (_, i) => i).join()
   const isEchoed = async (client: Socket): Promise<boolean> => {
@@ -76,13 +76,13 @@ it('what is read in turns stays in order, and has the address that it comes from
   expect(await Promise.all(clients.map(isEchoed))).not.toContain(false)
 })
 
-it.each([false, true])('a long body that was refused is read to its end, with TLS: %s', async isTls => {
+it.each([false, true])('drains the large body of a rejected request (TLS: %s)', async isTls => {
   const [client] = (await connections(isTls)).clients as [Socket]
   client.write(`${head('/late', 3_000_000)}\r\n${'a'.repeat(3_000_000)}${head('/', 2)}Connection: close\r\n\r\nok`)
   expect(await text(client)).toMatch(/127.0.0.1 ok$/)
 })
 
-it('a connection ends that does not begin with TLS in time', async () => {
+it('closes a connection on TLS handshake timeout', async () => {
   const pem = ownCertificate()
   const hurried = { cert: pem, key: pem, handshakeTimeout: 1 }
   const server = createServer('coordinator', createLogger('silent'), { tls: hurried })

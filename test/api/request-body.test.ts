@@ -8,7 +8,7 @@ import { createServer } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { SLOW } from '../support/full.ts'
 
-describe('the body of a request', () => {
+describe('a request body', () => {
   let server: FastifyInstance
   const sockets: Socket[] = []
   beforeEach(async () => {
@@ -30,10 +30,10 @@ describe('the body of a request', () => {
   const inBytes = (text: string): string => text.replaceAll(/./gs, '1\r\n$&\r\n')
   const CHUNKED = 'Transfer-Encoding: chunked\r\n\r\n'
 
-  it.runIf(SLOW)('takes little more memory than its size, also when it comes in single bytes', async () => {
+  it.runIf(SLOW)('has little memory overhead when sent in one-byte chunks', async () => {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
-    // the first request loads what all of them need
+    // Warm-up request.
     send(CHUNKED)
     await delay(100)
     collect()
@@ -46,11 +46,11 @@ describe('the body of a request', () => {
       expect(read.filter(({ bytesRead }) => bytesRead > text.length)).toHaveLength(10)
     }, 30_000)
     collect()
-    // by themselves the pieces take 80 MB
+    // Retaining the chunks individually would take 80 MB.
     expect((process.memoryUsage().heapUsed - before) / 2 ** 20).toBeLessThan(20)
   })
 
-  it('is read in order, however it is cut', async () => {
+  it('is reassembled in order from chunks of any size', async () => {
     const value = Array.from({ length: 5000 }, (_, i) => i)
     const socket = send(CHUNKED)
     const text = JSON.stringify(value)
@@ -81,7 +81,7 @@ describe('the body of a request', () => {
     ['a name in several objects', '{"a":[{"a":"a:"},{"a":{"a":null}}],"0":[0]}', 200],
     ['half a text', '{"a\\', 400],
     ['nothing', '', 400]
-  ])('is refused where it would take too much memory: %s', async (_, text, status) => {
+  ])('is checked against the JSON limits: %s', async (_, text, status) => {
     const answer = await server.inject({
       method: 'POST',
       url: '/',

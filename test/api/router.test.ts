@@ -4,7 +4,7 @@ import { localNetwork } from '../support/network.ts'
 
 const ROUTER = '203.0.113.7'
 
-it('keeps sources and webhooks from the public address of the router, which shows its settings there', async () => {
+it('blocks sources and webhooks at the public address of the router (SSRF)', async () => {
   const look = vi.spyOn(RouterAddresses.prototype, 'look')
   const found = vi.spyOn(RouterAddresses.prototype, 'found', 'get').mockReturnValue([ROUTER])
   onTestFinished(() => [look, found].forEach(spy => spy.mockRestore()))

@@ -22,14 +22,14 @@ async function save(dir: string, ...paths: readonly string[]): Promise<void> {
   for (const file of await job.results()) await file.save(`${dir}/${file.name}`)
 }
 
-it('a result that a program saves makes no folder a repository', async () => {
+it('renames result files that would create a Git repository', async () => {
   const dir = await folder()
   await save(dir, '.git/HEAD', '.git/config', '.git/refs/a', 'total.txt')
   await save(dir, 'HEAD', 'head')
   expect((await readdir(dir)).sort()).toEqual(['.git.off', 'HEAD.off', 'head.off', 'total.txt'])
 })
 
-it('takes the place of an earlier one, but of no file behind a link', async () => {
+it('overwrites an earlier result but does not write through a symlink', async () => {
   const dir = await folder({ keys: 'my own keys', 'result/a.txt': 'a longer text' })
   await symlink('../keys', join(dir, 'result/b.txt'))
   await expect(save(join(dir, 'result'), 'a.txt', 'b.txt')).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
@@ -37,7 +37,7 @@ it('takes the place of an earlier one, but of no file behind a link', async () =
   expect(await readFile(join(dir, 'keys'), 'utf8')).toBe('my own keys')
 })
 
-it("follows no link in a stranger's folder that leads away, or to a hidden place", async () => {
+it('rejects symlinks that leave the directory or point to a hidden path', async () => {
   const dir = await folder({ 'bin/ls': 'mine', 'theirs/.git/config': 'mine', 'theirs/plain/a': '' })
   const theirs = join(dir, 'theirs')
   for (const [name, to] of Object.entries({ away: '../bin', hidden: '.git', near: 'plain' }))
@@ -49,7 +49,7 @@ it("follows no link in a stranger's folder that leads away, or to a hidden place
   await save(theirs, 'near/a', '.own/new/a')
 })
 
-it.runIf(process.getuid?.() === 0)('goes neither to a folder of another user, nor where their link leads', async () => {
+it.runIf(process.getuid?.() === 0)('does not write to a directory or through a symlink of another user', async () => {
   const dir = await folder({ '.ssh/id': 'key' })
   const [shared, theirs] = [join(dir, 'tmp'), join(dir, 'theirs')]
   await mkdir(join(shared, 'result'), { recursive: true })
@@ -62,7 +62,7 @@ it.runIf(process.getuid?.() === 0)('goes neither to a folder of another user, no
   expect(existsSync(join(dir, '.ssh/authorized_keys'))).toBe(false)
 })
 
-it('the archive of all results, which the page offers, has no repository', async () => {
+it('renames .git in the results archive', async () => {
   const network = await localNetwork(1)
   onTestFinished(network.close)
   const client = await findCoordinator(join(network.dir, 'coordinator'))

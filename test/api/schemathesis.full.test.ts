@@ -12,8 +12,8 @@ import { pushPython } from '../support/push.ts'
 const run = promisify(execFile)
 
 /**
- * Left out are checks that a tolerant server cannot pass: it takes numbers as text and ignores fields that it does not
- * know, as published clients need it.
+ * Omits checks that a lenient server fails: for ByteNite clients, it accepts numbers as strings and ignores unknown
+ * fields.
  */
 const CHECKS = [
   'not_a_server_error',
@@ -22,10 +22,10 @@ const CHECKS = [
   'response_schema_conformance',
   'response_headers_conformance'
 ]
-/** Answers that last until their reader goes, the end of the tests' token, and what would run random commands. */
+/** Streaming routes, sign-out (which invalidates the test's token) and routes that would run random commands. */
 const LASTING = '(/events|/images/pull|/signout|/map|/commands)$'
 
-/** schemathesis (PyPI) in a folder of its own, installed at the first run. */
+/** Installs schemathesis from PyPI into a virtualenv on first use. */
 async function schemathesis(): Promise<string> {
   const dir = join(homedir(), '.cache', 'nightshift-tests', 'schemathesis-4.32')
   const program = join(dir, 'bin', 'st')
@@ -37,7 +37,7 @@ async function schemathesis(): Promise<string> {
   return program
 }
 
-describe('the description of the API', () => {
+describe('the OpenAPI specification', () => {
   let network: LocalNetwork
   let program = ''
   beforeAll(async () => {
@@ -61,7 +61,7 @@ parameters = { tag = "fine@1.0" }
   })
 
   it.each(['auth', 'wallet', 'dev', 'computing'])(
-    'says what really happens below /v1/%s',
+    'matches the responses under /v1/%s',
     async base => {
       const { url, token } = (await readEndpoint(join(network.dir, 'coordinator'))) ?? { url: '', token: '' }
       const options = [
@@ -77,7 +77,7 @@ parameters = { tag = "fine@1.0" }
         (error: unknown) => error as { readonly stdout: string; readonly code: number }
       )
       expect(code, stdout.slice(stdout.indexOf('= FAILURES')).slice(0, 20_000)).toBe(0)
-      // otherwise it has only seen refusals
+      // Guard against a run in which every request was rejected.
       expect(stdout).toMatch(/Tested: \d+/)
       expect(stdout).not.toContain('Authentication failed')
     },

@@ -9,7 +9,7 @@ import { folder } from '../support/folder.ts'
 
 const KIT = { name: 'kit', version: '1.0', type: 'app', entrypoint: 'main.py', platform: 'python-wasm' }
 
-it('machines of others get no hidden file by a link that came with the folder', async () => {
+it('omits input symlinks to hidden files', async () => {
   const dir = join(await folder({ '.a/b/data/a.txt': 'a', '.a/b/.env': 'KEY=1', '.a/b/.keys/id': 'key' }), '.a/b')
   await symlink('../.env', join(dir, 'data/b.txt'))
   await symlink('.keys', join(dir, 'more'))
@@ -23,7 +23,7 @@ it('machines of others get no hidden file by a link that came with the folder', 
   expect(sent.map(({ path }) => path)).toEqual(['data/a.txt', 'data/c.txt'])
 })
 
-it('nor a key that was written to a hidden name, which came as a link to a file of the app', async () => {
+it('rejects an app in which a hidden symlink points to an uploaded file', async () => {
   const files = { 'manifest.json': KIT, 'app/main.py': '', 'app/lib/a': 'key', 'app/.own': 'key', notes: '' }
   const dir = await folder(files)
   const send = async ({ isElsewhere = true, withHidden = false } = {}) =>
@@ -40,18 +40,21 @@ it('nor a key that was written to a hidden name, which came as a link to a file 
   expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['lib/a', 'main.py'])
 })
 
-it.runIf(process.platform === 'linux')('nor by a link whose name the app has in another spelling', async () => {
-  const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
-  const apart = join(input, 'app/cafe\u0301')
-  const send = async () =>
-    await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })
-  await symlink('.env', apart)
-  expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
-  await symlink('main.py', apart.normalize('NFC'))
-  await expect(send()).rejects.toThrow('the same name, in different spellings')
-})
+it.runIf(process.platform === 'linux')(
+  'does not leak a hidden file through a symlink name in another Unicode normal form',
+  async () => {
+    const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
+    const apart = join(input, 'app/cafe\u0301')
+    const send = async () =>
+      await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })
+    await symlink('.env', apart)
+    expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
+    await symlink('main.py', apart.normalize('NFC'))
+    await expect(send()).rejects.toThrow('the same name, in different spellings')
+  }
+)
 
-it('nor those of a folder that has nothing else, unless they are asked for', async () => {
+it('rejects a directory of only hidden files unless they are requested', async () => {
   const dir = await folder({ '.git/config': 'token', '.data': 'a' })
   const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {
     const { files } = await openSource(input)
@@ -63,7 +66,7 @@ it('nor those of a folder that has nothing else, unless they are asked for', asy
   expect(await send(join(dir, '.data'))).toHaveLength(1)
 })
 
-it('nor a hidden folder to which a link in the place of its files leads', async () => {
+it('rejects an app directory that is a symlink to a hidden directory', async () => {
   const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
   const dir = await folder({ 'manifest.json': manifest, '.keys/main.py': '', '.keys/id': 'key' })
   await symlink('.keys', join(dir, 'app'))
@@ -71,7 +74,7 @@ it('nor a hidden folder to which a link in the place of its files leads', async 
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it('nor a hidden file as the schema of an app', async () => {
+it('rejects a schema that is a symlink to a hidden file', async () => {
   const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
   const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', '.auth.json': { token: 'key' } })
   await symlink('.auth.json', join(dir, 'schema.json'))
@@ -79,7 +82,7 @@ it('nor a hidden file as the schema of an app', async () => {
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it('nor as its template', async () => {
+it('rejects a template that is a symlink to a hidden file', async () => {
   const own = { id: 'own', app: 'a', params: { app: { token: 'key' } } }
   const dir = await folder({ 'manifest.json': KIT, 'app/main.py': '', '.jobs/own.json': own })
   await symlink('.jobs/own.json', join(dir, 'template.json'))
@@ -87,7 +90,7 @@ it('nor as its template', async () => {
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it("a home that is a link is no stranger's", async () => {
+it('trusts a symlinked home directory', async () => {
   const home = join(await folder(), 'home')
   await symlink(await folder({ 'letters/a.txt': 'a', '.cache/example/a.txt': 'a' }), home)
   vi.stubEnv('HOME', home)

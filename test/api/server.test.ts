@@ -19,19 +19,19 @@ import { collectGarbage, heapBytes, isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { SLOW } from '../support/full.ts'
 
-it('a request that names a field twice, in two spellings, is refused as such', () => {
+it('rejects a field given in two spellings', () => {
   const schema = Type.Object({ dataSource: Type.String() })
   expect(() => tolerantInput(schema, { dataSource: 'a', data_source: 'b' })).toThrow(
     expect.objectContaining({ code: 'NS_E_USAGE' })
   )
 })
 
-it('folds the case of no letters but those that fields have, as others are slow to fold', () => {
+it('case-folds only ASCII field names, since Unicode folding is slow', () => {
   const schema = Type.Object({ jobId: Type.String() })
   expect(tolerantInput(schema, { JOB_ID: 'a', JOB_İD: 'b' })).toEqual({ jobId: 'a', JOB_İD: 'b' })
 })
 
-it('the objects of a list take no room for all numbers below one that is a name in them', () => {
+it('does not store integer keys of list items as a dense array', () => {
   const list: unknown = JSON.parse(`[${'{"1000":0,"Path":"a"},'.repeat(5000)}{}]`)
   const before = heapBytes()
   const respelled = tolerantInput(Type.Array(Type.Object({ path: Type.String() })), list) as readonly object[]
@@ -39,12 +39,12 @@ it('the objects of a list take no room for all numbers below one that is a name 
   expect(respelled[0]).toEqual({ 1000: 0, path: 'a' })
 })
 
-it('null stands for a field that is left out, but not where it means something, as "no limit" does', () => {
+it('treats null as absent unless the field is nullable', () => {
   const schema = Type.Object({ name: Type.String(), limit: Type.Union([Type.String(), Type.Null()]) })
   expect(tolerantInput(schema, { name: null, limit: null })).toEqual({ limit: null })
 })
 
-it('keeps nothing of a body that it has refused', async () => {
+it('does not retain a rejected body', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   const bodies: WeakRef<object>[] = []
@@ -56,7 +56,7 @@ it('keeps nothing of a body that it has refused', async () => {
   expect(await Promise.all(bodies.map(isKept))).toEqual([false])
 })
 
-it('a part of a path does not keep all of its address in memory, as hashes that are asked for stay', async () => {
+it('does not retain the whole URL through a path parameter', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   const kept: string[] = []
@@ -70,7 +70,7 @@ it('a part of a path does not keep all of its address in memory, as hashes that 
   expect(before - heapBytes()).toBeLessThan(1.5 * 2 ** 20)
 })
 
-it('reads no body whose length is hidden behind very many headers: it would count as a short one', async () => {
+it('rejects a request that hides its Content-Length behind too many headers', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   server.post('/', async () => ({}))
@@ -85,7 +85,7 @@ it('reads no body whose length is hidden behind very many headers: it would coun
   for (const headers of [998, 2100]) expect(await answerBehind(headers)).toContain('NS_E_TOO_LARGE')
 })
 
-it('reads no host in the address of a request, as a made-up one costs a tenth of a second', async () => {
+it('does not parse the host of an absolute request URL, which can take 100 ms', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   server.get('/*', async ({ url }) => url)
@@ -94,13 +94,13 @@ it('reads no host in the address of a request, as a made-up one costs a tenth of
     const [answer] = (await once(get({ host: '127.0.0.1', port, path }), 'response')) as [IncomingMessage]
     return String(await buffer(answer))
   }
-  // accents in the wrong order: the parser of addresses would sort them one by one, and then refuse the name
+  // Misordered combining marks, which the URL parser would sort one by one before rejecting the name.
   const host = `xn--q-xbb${'a'.repeat(7499)}6568m${'a'.repeat(7499)}`
   const answers = await Promise.all([`http://${host}/a?b`, `HTTPS://${host}?b`, '/a?http://b/'].map(ask))
   expect(answers).toEqual(['/a?b', '/?b', '/a?http://b/'])
 })
 
-it('decodes no cookies, as thousands of broken ones fit into a request and each costs an error', () => {
+it('does not percent-decode cookies, since each malformed one costs an exception', () => {
   const decode = vi.spyOn(globalThis, 'decodeURIComponent')
   onTestFinished(() => decode.mockRestore())
   const request = { headers: { cookie: 'a=%; b=%', 'x-nightshift-page': 'proof' } }
@@ -108,7 +108,7 @@ it('decodes no cookies, as thousands of broken ones fit into a request and each 
   expect(decode).toHaveBeenCalledTimes(0)
 })
 
-it('tells a proxy to keep no answer for others, and to hold no lasting one back', async () => {
+it('disables proxy caching, and proxy buffering of streams', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   server.get('/v1/jobs', async () => ({}))
@@ -123,7 +123,7 @@ it('tells a proxy to keep no answer for others, and to hold no lasting one back'
 it.each([
   ['behind another one', ['GET', 'GET', 'GET']],
   ['only for its head', ['HEAD']]
-])('what answers a request %s ends with its connection', async (_, methods) => {
+])('destroys the response stream on disconnect for a request %s', async (_, methods) => {
   const server = createApi('worker', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   const answers: Readable[] = []
@@ -142,7 +142,7 @@ it.each([
   await vi.waitFor(() => expect(answers.map(({ destroyed }) => destroyed)).toEqual([true]))
 })
 
-describe('the port of the API', () => {
+describe('the API listener', () => {
   let network: LocalNetwork
   let url: URL
   beforeAll(async () => {
@@ -168,7 +168,7 @@ describe('the port of the API', () => {
     ['no HTTP', 'hello\r\n\r\n', '400'],
     ['a request without a host', 'GET /v1/computing/status HTTP/1.1\r\nConnection: close\r\n\r\n', '400'],
     ['a header without end', `GET / HTTP/1.1\r\nX: ${'x'.repeat(100_000)}`, '431']
-  ])('answers %s as it answers everything it refuses', async (_, text, status) => {
+  ])('responds to %s in the standard error format', async (_, text, status) => {
     expect(await sent(text)).toEqual({
       status,
       body: {
@@ -184,7 +184,7 @@ describe('the port of the API', () => {
     })
   })
 
-  it('shows nothing to a web page whose name was made to point here', async () => {
+  it('blocks DNS rebinding', async () => {
     const free = createServer().listen(0, '127.0.0.1')
     await once(free, 'listening')
     const { port } = free.address() as AddressInfo
@@ -208,7 +208,7 @@ describe('the port of the API', () => {
     await close()
   })
 
-  it.runIf(SLOW)('ends connections that never ask for anything, and takes no more than it can bear', async () => {
+  it.runIf(SLOW)('caps connections and times out incomplete headers (slowloris)', async () => {
     const open = new Set<Socket>()
     for (let n = 0; n < 600; n++) {
       const socket = connect(Number(url.port), '127.0.0.1', () => socket.write('GET /v1'))
@@ -223,7 +223,7 @@ describe('the port of the API', () => {
     expect((await fetch(`${url.origin}/v1/computing/info`)).status).toBe(200)
   })
 
-  it('has a place for who shows a token, however many others send their requests without end', async () => {
+  it('serves authenticated clients during a slowloris attack', async () => {
     const { token = '' } = (await readEndpoint(join(network.dir, 'coordinator'))) ?? {}
     const known = connect(Number(url.port), '127.0.0.1')
     known.write(`GET /v1/dev/templates HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${token}\r\n\r\n`)
@@ -246,14 +246,14 @@ describe('the port of the API', () => {
     for (const socket of [known, ...open]) socket.destroy()
   })
 
-  it.skipIf(process.env['NIGHTSHIFT_TEST_FULL'] !== '1')('ends a request whose body stops in the middle', async () => {
+  it.skipIf(process.env['NIGHTSHIFT_TEST_FULL'] !== '1')('times out a stalled request body', async () => {
     const socket = connect(Number(url.port), '127.0.0.1').resume()
     const head = ['POST /v1/auth/access_token HTTP/1.1', 'Host: localhost', 'Content-Type: application/json']
     socket.write(`${head.join('\r\n')}\r\nContent-Length: 100\r\n\r\n{"apiKey":`)
     await once(socket, 'close')
   })
 
-  it('answers a path that cannot be read in the same shape', async () => {
+  it('responds to a malformed path in the standard error format', async () => {
     const response = await fetch(`${url.origin}/v1/computing/jobs/%zz`)
     expect(response.status).toBe(400)
     expect(await response.json()).toMatchObject({
@@ -271,7 +271,7 @@ describe('the port of the API', () => {
     ],
     ['GET', '/v1/computing/jobs?limit=-1', undefined, 'limit: must be at least 0, got -1'],
     ['GET', '/nowhere', undefined, 'a coordinator has no GET /nowhere']
-  ])('names all that is wrong with %s %s at once, in words', async (method, path, body, words) => {
+  ])('reports all problems with %s %s in one message', async (method, path, body, words) => {
     const { token } = (await readEndpoint(join(network.dir, 'coordinator'))) ?? { token: '' }
     const response = await fetch(url.origin + path, {
       method,
@@ -283,7 +283,7 @@ describe('the port of the API', () => {
   })
 })
 
-it('listens at one address for "localhost": a second one would have no limit of connections', async () => {
+it('binds one address for localhost, since a second would bypass the connection limit', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   const listen = vi.spyOn(server, 'listen')
@@ -291,7 +291,7 @@ it('listens at one address for "localhost": a second one would have no limit of 
   expect(listen).toHaveBeenCalledWith(expect.objectContaining({ host: '127.0.0.1' }))
 })
 
-it('a stranger who never begins with TLS keeps no server from closing', async () => {
+it('closes despite a client that never starts the TLS handshake', async () => {
   const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: '', key: '' } })
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
   const socket = connect(Number(port), '127.0.0.1').on('error', () => undefined)
@@ -301,8 +301,8 @@ it('a stranger who never begins with TLS keeps no server from closing', async ()
   expect(server.server.listening).toBe(false)
 })
 
-it('takes no large groups of Diffie-Hellman, for which one greeting costs up to a third of a second', async () => {
-  // what Node offers depends on its build
+it('rejects large Diffie-Hellman groups, whose handshakes are expensive', async () => {
+  // Node's default groups depend on its build.
   const usual = tls.DEFAULT_ECDH_CURVE
   onTestFinished(() => void Object.assign(tls, { DEFAULT_ECDH_CURVE: usual }))
   Object.assign(tls, { DEFAULT_ECDH_CURVE: 'X25519:ffdhe8192' })
@@ -319,7 +319,7 @@ it('takes no large groups of Diffie-Hellman, for which one greeting costs up to 
 it.each([
   ['as the first error', ''],
   ['after a broken request', '\0']
-])('ends a connection at once whose TLS fails %s, as all that still comes would stay in memory', async (_, request) => {
+])('closes a connection whose TLS fails %s instead of buffering its input', async (_, request) => {
   const pem = ownCertificate()
   const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
   onTestFinished(async () => await server.close())
@@ -332,7 +332,7 @@ it.each([
     await once(server.server, 'clientError')
   }
   const isEnded = new Promise(resolve => served.once('error', () => resolve(served.destroyed)))
-  // a record of content that no key opens
+  // An application data record that cannot be decrypted.
   tcp.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 40]), Buffer.alloc(40)]))
   expect(await isEnded).toBe(true)
 })

@@ -21,7 +21,7 @@ interface PublishedJob {
   readonly run: object | null
 }
 
-/** A client as somebody writes it from the published documentation alone. */
+/** A client written from ByteNite's documentation alone. */
 class PublishedClient {
   token = ''
   readonly #url: string
@@ -56,7 +56,7 @@ const MAIN = `import os
 text = open(os.path.join(os.environ['TASK_DIR'], 'data.bin')).read()
 open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.upper())`
 
-/** An app of the published contract as a tar in base64: it turns its input into capitals. */
+/** A ByteNite-style app that uppercases its input, as a base64 tar. */
 async function appArchive(main = MAIN): Promise<string> {
   const tar = pack()
   tar.entry({ name: 'manifest.json' }, JSON.stringify(MANIFEST))
@@ -68,7 +68,7 @@ async function appArchive(main = MAIN): Promise<string> {
   return Buffer.concat(parts).toString('base64')
 }
 
-describe('the published API', () => {
+describe('the ByteNite API', () => {
   let network: LocalNetwork
   let client: PublishedClient
   beforeAll(async () => {
@@ -88,7 +88,7 @@ describe('the published API', () => {
     await network.close()
   })
 
-  it('takes a push in place of an earlier one of its version', async () => {
+  it('replaces an app when its version is pushed again', async () => {
     const hashOfApp = async () =>
       (await client.call<{ block: { hash: string } }>('GET', '/dev/blocks/upper')).body.block.hash
     const before = await hashOfApp()
@@ -102,7 +102,7 @@ describe('the published API', () => {
     ['dataSource', { dataSourceDescriptor: 's3', params: { bucket: 'a' } }, 's3 needs the parameter "bucketName"'],
     ['dataSource', { dataSourceDescriptor: 'bucket' }, 'the temporary bucket takes results'],
     ['dataDestination', { dataSourceDescriptor: 'url', params: { url: 'https://example.org/' } }, 'cannot be written']
-  ])('refuses a %s that cannot work before anything runs: %j', async (field, place, message) => {
+  ])('rejects an invalid %s at submission: %j', async (field, place, message) => {
     const made = await client.call('POST', '/computing/jobs', { app: 'upper', run: true, [field]: place })
     expect(made).toMatchObject({
       status: 400,
@@ -110,7 +110,7 @@ describe('the published API', () => {
     })
   })
 
-  it('runs a job on an uploaded file, and gives its results by links that need no token', async () => {
+  it('runs a job on an uploaded file and serves its results through signed URLs', async () => {
     const made = await client.call<{ job: PublishedJob }>('POST', '/customer/jobs', {
       template_id: 'upper',
       name: 'one',
@@ -179,7 +179,7 @@ describe('the published API', () => {
     expect(await api.call('GET', '/v1/wallet/transactions/csv?net=true')).not.toContain(',refund,')
   })
 
-  it('runs a job from a file to a result in a few lines of a program', async () => {
+  it('runs a job from file to result through the client library', async () => {
     const nightshift = await connect({ url: network.coordinator.apiUrl, key: client.token })
     const folder = join(network.dir, 'upper')
     await mkdir(join(folder, 'app'), { recursive: true })
@@ -206,8 +206,8 @@ describe('the published API', () => {
     await expect(nightshift.run({ app: 'nothing@1.0' })).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
   })
 
-  it('makes one job of a request that is sent twice, and tells what it did not understand', async () => {
-    // nobody can take its id before, who knows the user and guesses the key
+  it('deduplicates by idempotency key and warns about unknown fields', async () => {
+    // Knowing the user and the key must not be enough to squat the job id.
     const guessed = toString(createHash('sha256').update('local\ntonight').digest().subarray(0, 10), 'base32')
     const other = new PublishedClient(network.coordinator.apiUrl)
     await client.call('POST', '/auth/users', { id: 'eve' })
@@ -229,7 +229,7 @@ describe('the published API', () => {
     expect((await send()).job.id).toBe(first.job.id)
   })
 
-  it('shows an app to others when its owner has published it, and lets no other user change it', async () => {
+  it('makes a published app visible but read-only to other users', async () => {
     const other = new PublishedClient(network.coordinator.apiUrl)
     await client.call('POST', '/auth/users', { id: 'ana' })
     other.token = (
@@ -250,7 +250,7 @@ describe('the published API', () => {
     expect((await other.call('POST', '/dev/apps', { data: await appArchive() })).status).toBe(403)
   })
 
-  it('tells those who may see a job of it and its tasks while it runs, each in the format they take', async () => {
+  it('streams job and task events to authorized users in the requested format', async () => {
     await client.call('POST', '/auth/users', { id: 'bo' })
     const { apiKey } = (await client.call<{ apiKey: string }>('POST', '/auth/api_key', { name: 'bo', userId: 'bo' }))
       .body
@@ -288,9 +288,9 @@ describe('the published API', () => {
     expect(told.stranger).toBe(': still here\n\n')
   })
 
-  it('tells open pages how each chunk of a job goes on, also one that is opened later, and that lists have changed', async () => {
+  it('streams chunk progress and list changes to early and late subscribers', async () => {
     const end = new AbortController()
-    /** A page: it keeps the steps of all chunks, and changes those it is told of. */
+    /** Tracks the step of each chunk from live events, as the dashboard does. */
     const open = (id: string) => {
       const steps: number[] = []
       let lists = 0
@@ -354,14 +354,14 @@ describe('the published API', () => {
     await Promise.allSettled([first.done, second.done])
   })
 
-  it('lists built-in engines among the others, with what they take', async () => {
+  it('lists built-in engines with their help text', async () => {
     const { engines } = (await client.call<{ engines: object[] }>('GET', '/dev/engines?limit=1000')).body
     const lines = { id: 'lines', type: 'partitioner', platform: 'builtin', help: expect.any(String) as string }
     expect(engines).toContainEqual(expect.objectContaining(lines))
     expect((await client.call('GET', '/dev/engines/lines')).body).toMatchObject(lines)
   })
 
-  it('lists jobs in the order that a client asks for, and the tasks that run', async () => {
+  it('sorts job lists and lists running tasks', async () => {
     const names = async (orderBy: string): Promise<readonly string[]> => {
       const { data } = (await client.call<{ data: PublishedJob[] }>('GET', `/computing/jobs?orderBy=${orderBy}`)).body
       return data.map(({ name }) => name).filter(name => name.startsWith('sorted'))
@@ -386,7 +386,7 @@ describe('the published API', () => {
     })
   })
 
-  it('pays a coupon once, and says what came and went', async () => {
+  it('redeems a coupon once and records the transaction', async () => {
     await client.call('PUT', '/wallet/exchange_rate', { currency: 'usd', price: 0.05 })
     expect((await client.call('GET', '/wallet/exchange_rate?currencyAmount=10')).body).toEqual({
       currency: 'USD',

@@ -6,7 +6,7 @@ import { openPlainStore } from '../support/plain-store.ts'
 import { folder } from '../support/folder.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
-describe('signing in to the page', () => {
+describe('dashboard sessions', () => {
   let network: LocalNetwork
   let url = ''
   let token = ''
@@ -37,18 +37,18 @@ describe('signing in to the page', () => {
     return { cookie, pair: cookie.split(';', 1)[0] ?? '', proof: ((await answer.json()) as { proof: string }).proof }
   }
 
-  it('takes a link once, and gives a cookie that no script and no other site can use', async () => {
+  it('exchanges a single-use link for an HttpOnly, SameSite cookie', async () => {
     const link = await newLink()
     const answer = await ask('POST', '/v1/auth/session', {}, { link })
     expect(answer.headers.getSetCookie()[0]).toMatch(/HttpOnly.*SameSite=Strict/i)
     expect((await ask('POST', '/v1/auth/session', {}, { link })).status).toBe(401)
   })
 
-  it('takes nothing but text for a link', async () => {
+  it('rejects a link that is not a string', async () => {
     expect((await ask('POST', '/v1/auth/session', {}, { link: {}, apiKey: 'a' })).status).toBe(401)
   })
 
-  it('wants the secret of the page beside the cookie, which goes to every port of the machine', async () => {
+  it('requires the proof header too, since cookies go to every port of a host', async () => {
     const { pair, proof } = await signIn()
     const own = { cookie: pair, 'x-nightshift-page': proof }
     expect((await ask('GET', '/v1/auth/user', own)).status).toBe(200)
@@ -59,7 +59,7 @@ describe('signing in to the page', () => {
     expect((await ask('GET', '/v1/auth/user', own)).status).toBe(401)
   })
 
-  it('sends no more news to a browser that has signed out', async () => {
+  it('closes event streams on sign-out', async () => {
     const { pair, proof } = await signIn()
     const own = { cookie: pair, 'x-nightshift-page': proof }
     const news = await ask('GET', '/v1/computing/events', own)
@@ -68,7 +68,7 @@ describe('signing in to the page', () => {
     await expect(news.text()).rejects.toThrow(/terminated/)
   })
 
-  it.each(['', 'the link of '])('ends a session with %sthe API key that began it', async by => {
+  it.each(['', 'the link of '])('revocation ends a session created with %san API key', async by => {
     const made = await ask('POST', '/v1/auth/api_key', { authorization: token }, { name: 'page' })
     const { apiKey, id } = (await made.json()) as { apiKey: string; id: string }
     const answer = await ask('POST', '/v1/auth/session', {}, by === '' ? { apiKey } : { link: await newLink(apiKey) })
@@ -87,13 +87,13 @@ describe('signing in to the page', () => {
     const own = { cookie: pair, 'x-nightshift-page': proof }
     expect((await ask('POST', '/v1/auth/session', own, { link: await newLink() })).status).toBe(200)
     expect((await ask('POST', '/v1/auth/session', own, { link })).status).toBe(400)
-    // a page of hers at another port has spoilt the cookie
+    // Her page on another port has overwritten the cookie.
     expect((await ask('POST', '/v1/auth/session', { ...own, cookie: `${pair}x` }, { link })).status).toBe(400)
     await ask('DELETE', '/v1/auth/session', own)
     expect((await ask('POST', '/v1/auth/session', own, { link })).status).toBe(200)
   })
 
-  it('serves a page that runs only its own scripts and asks no other host', async () => {
+  it('serves the dashboard with a strict CSP and no external resources', async () => {
     const page = await ask('GET', '/jobs/j-anything')
     expect(page.headers.get('content-security-policy')).toMatch(/default-src 'none'; script-src 'self';/)
     const text = await page.text()
@@ -103,15 +103,15 @@ describe('signing in to the page', () => {
     expect([loaded.status, loaded.headers.get('content-encoding')]).toEqual([200, 'gzip'])
   })
 
-  it('answers a wrong address with a page for people, and tells programs what there is', async () => {
+  it('returns 404 as HTML to browsers and as JSON under the API', async () => {
     const page = await ask('GET', '/job', { accept: 'text/html,*/*;q=0.8' })
     expect([page.status, page.headers.get('content-type')]).toEqual([404, 'text/html; charset=utf-8'])
     const refusal = await ask('GET', '/v1/computing/job', { accept: 'text/html,*/*;q=0.8' })
     expect([refusal.status, await refusal.json()]).toMatchObject([404, { error: { code: 'NS_E_USAGE' } }])
   })
 
-  // the last one here: it uses up what this machine may ask in a minute
-  it('is refused to those that guess, with the time to wait', async () => {
+  // Must run last: it exhausts the per-minute limit of this address.
+  it('rate-limits guessing and sends Retry-After', async () => {
     let answer = await ask('POST', '/v1/auth/session', {}, { link: 'guessed' })
     for (let i = 0; i < 60; i++) answer = await ask('POST', '/v1/auth/session', {}, { link: 'guessed' })
     expect([answer.status, await answer.json()]).toMatchObject([429, { code: 8, error: { code: 'NS_E_TOO_OFTEN' } }])
@@ -119,7 +119,7 @@ describe('signing in to the page', () => {
   })
 })
 
-it('a session without a certificate ends with the node: another user may listen at its port since', async () => {
+it('drops non-TLS sessions on restart, since another user may have held the port', async () => {
   const store = await openPlainStore(await folder())
   const context = { store, clock: systemClock, random: systemRandom }
   const sessions = await Sessions.open(context)
@@ -132,7 +132,7 @@ it('a session without a certificate ends with the node: another user may listen 
   await store.close()
 })
 
-it('a user who signs in again and again ends only sessions and links of their own', async () => {
+it('evicts sessions and sign-in links per user', async () => {
   const sessions = new Sessions({ clock: systemClock, random: systemRandom })
   const ann = await sessions.begin({ userId: 'ann' }, false)
   const { code } = sessions.link({ userId: 'ann' })

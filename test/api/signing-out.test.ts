@@ -4,7 +4,7 @@ import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { localNetwork } from '../support/network.ts'
 
-it('a token that was signed out keeps no stream of events', async () => {
+it('closes the event streams of a signed-out token', async () => {
   const network = await localNetwork(0)
   onTestFinished(async () => await network.close())
   const { apiUrl } = network.coordinator

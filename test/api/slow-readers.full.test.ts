@@ -13,10 +13,10 @@ import { isKept } from '../support/memory.ts'
 import { Api } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
-// What was removed counts against no limit of its user. So the hundreds of answers that one user can leave unread must
-// not keep it in memory.
+// Deleted objects count against no quota, so the hundreds of responses that a user can leave unread must not retain
+// them.
 
-/** More than the system takes for a connection that nobody reads. */
+/** Larger than the kernel's socket buffers. */
 const LONG = 'a'.repeat(16 * 2 ** 20)
 const closers: (() => Promise<void>)[] = []
 let dataDir: string
@@ -39,7 +39,7 @@ afterAll(async () => {
   for (const close of closers) await close()
 })
 
-/** Asks, and reads nothing. Resolves when the answer has begun. */
+/** Sends a request without reading the response. Resolves when the response starts. */
 async function leaveUnread(path: string, times = 1): Promise<void> {
   for (let n = 0; n < times; n++) {
     const socket = connect(port, '127.0.0.1').on('error', () => undefined)
@@ -49,7 +49,7 @@ async function leaveUnread(path: string, times = 1): Promise<void> {
   }
 }
 
-/** Asks for what has to wait behind unread answers. */
+/** Sends a request that queues behind the unread responses. */
 async function leaveWaiting(path: string): Promise<void> {
   void leaveUnread(path).catch(() => undefined)
   await api.call('GET', '/v1/dev/apps')
@@ -82,20 +82,20 @@ async function endAndRemove(id: string, ask: () => Promise<void>): Promise<void>
   await expectGone(parts)
 }
 
-it('a list of jobs that waits keeps no removed job', async () => {
+it('a queued job list does not retain a deleted job', async () => {
   await api.call('POST', '/v1/computing/jobs', { app: 'a', params: { app: { text: LONG } } })
   await api.call('POST', '/v1/computing/jobs', { app: 'a', params: { app: { text: LONG } } })
   await leaveUnread('/computing/jobs', 4)
   await endAndRemove(await runJob(), async () => await leaveWaiting('/computing/jobs'))
 })
 
-it('results of chunks that wait keep no removed job', async () => {
+it('queued chunk results do not retain a deleted job', async () => {
   await leaveUnread(`/computing/jobs/${await runJob()}/chunk-results`, 8)
   const id = await runJob()
   await endAndRemove(id, async () => await leaveUnread(`/computing/jobs/${id}/chunk-results`))
 })
 
-it('results of chunks that are not read keep no removed job', async () => {
+it('unread chunk results do not retain a deleted job', async () => {
   const id = await runJob()
   const { jobs } = service.coordinator
   const results = vi.spyOn(jobs, 'results').mockImplementation(async function* () {
@@ -106,7 +106,7 @@ it('results of chunks that are not read keep no removed job', async () => {
   await endAndRemove(id, async () => await leaveUnread(`/computing/jobs/${id}/chunk-results`))
 })
 
-it('a log that is not read keeps no removed job', async () => {
+it('an unread log does not retain a deleted job', async () => {
   const id = await runJob()
   const line = { chunk: 0, epoch: 1, at: 0, worker: 'w', stream: 'stdout', text: LONG.slice(0, 64 * 1024) }
   await mkdir(join(dataDir, 'logs'), { recursive: true })
@@ -114,7 +114,7 @@ it('a log that is not read keeps no removed job', async () => {
   await endAndRemove(id, async () => await leaveUnread(`/computing/jobs/${id}/logs`))
 })
 
-it('a download that waits keeps no removed app', async () => {
+it('a queued download does not retain a deleted app', async () => {
   const push = async (name: string, code: string): Promise<void> => {
     const file = await api.call('PUT', '/v1/computing/content', Buffer.from(code))
     const manifest = { name, version: '0.1', platform: 'python-wasm', entrypoint: 'main.py' }

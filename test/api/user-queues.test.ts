@@ -6,7 +6,7 @@ import { ReadQueues, queueRequests } from '../../src/server/api/user-queues.ts'
 
 const SILENCE_MS = 300
 
-/** All its requests are those of one member. */
+/** A server that attributes all requests to one member. */
 function queuedServer() {
   const server = fastify({ forceCloseConnections: true })
   onTestFinished(async () => await server.close())
@@ -18,7 +18,7 @@ function queuedServer() {
   return server
 }
 
-it('a command of a user waits for the others as long as they take', async () => {
+it('does not time out a queued command', async () => {
   const server = fastify({ forceCloseConnections: true })
   const begun: (() => void)[] = []
   const ending = setInterval(() => {
@@ -31,7 +31,7 @@ it('a command of a user waits for the others as long as they take', async () => 
   server.decorateRequest('user')
   server.addHook('onRequest', async request => {
     request.user = { id: 'zoe', name: '', email: '', role: 'member', createdAt: 0 }
-    // as for every client that says nothing in the middle of its body
+    // The server's idle timeout for request bodies.
     request.raw.socket.setTimeout(SILENCE_MS)
     request.raw.once('end', () => request.raw.socket.setTimeout(0))
   })
@@ -46,7 +46,7 @@ it('a command of a user waits for the others as long as they take', async () => 
   expect(new Set(await Promise.all(Array.from({ length: 20 }, ask)))).toEqual(new Set([200]))
 })
 
-it('of commands with long bodies one of a user is carried out at a time', async () => {
+it('runs one large-body command per user at a time', async () => {
   const server = queuedServer()
   let [open, most] = [0, 0]
   server.post('/', { bodyLimit: 32 * 1024 * 1024 }, async () => {
@@ -66,7 +66,7 @@ it('of commands with long bodies one of a user is carried out at a time', async 
   expect(most).toBe(1)
 })
 
-it('reads for one user a few things at a time, and goes on when a reader has gone', async () => {
+it('limits concurrent reads per user and frees the slot of an abandoned one', async () => {
   const readings = new ReadQueues(2)
   let [open, most] = [0, 0]
   const begin = (user: string) =>
@@ -89,7 +89,7 @@ it('reads for one user a few things at a time, and goes on when a reader has gon
   expect([open, most]).toEqual([1, 3])
 })
 
-/** A server whose commands last until `finish`, and a client that goes as soon as its request has arrived. */
+/** A server whose commands block until `finish`, and a client that disconnects once its request has arrived. */
 async function slowServer() {
   const server = fastify({ forceCloseConnections: true })
   onTestFinished(async () => await server.close())
@@ -118,7 +118,7 @@ async function slowServer() {
   return { url, command, finish, askAndGo }
 }
 
-it('a command keeps its place when its client goes, and none begins whose client has gone', async () => {
+it('holds the slots of running commands and skips queued ones after a disconnect', async () => {
   const { url, command, finish, askAndGo } = await slowServer()
   for (let i = 0; i < 20; i++) await askAndGo()
   expect(command.mock.calls.length).toBe(8)
@@ -127,20 +127,20 @@ it('a command keeps its place when its client goes, and none begins whose client
   expect(command.mock.calls.length).toBe(9)
 })
 
-it('requests of clients that have gone do not pile up without end', async () => {
+it('bounds the queue of abandoned requests', async () => {
   const { url, askAndGo } = await slowServer()
   for (let i = 0; i < 300; i++) await askAndGo()
   expect(await (await fetch(url, { method: 'POST' })).text()).toContain('NS_E_TOO_OFTEN')
 })
 
-it('no command begins whose client goes between its body and the last look at its token', async () => {
+it('skips a command whose client disconnects during the final token check', async () => {
   const server = fastify({ forceCloseConnections: true })
   onTestFinished(async () => await server.close())
   server.decorateRequest('user')
   server.addHook('onRequest', async request => {
     request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
   })
-  // to check an access token takes some turns of the event loop
+  // Verifying an access token takes several turns of the event loop.
   server.addHook('preHandler', async (_, { raw }) => {
     client.destroy()
     await once(raw, 'close')
@@ -156,7 +156,7 @@ it('no command begins whose client goes between its body and the last look at it
   expect(command).not.toHaveBeenCalled()
 })
 
-it('other work gets its turn between the requests of a user, also when they all come at once', async () => {
+it('yields to the event loop during a burst of requests from one user', async () => {
   const server = queuedServer()
   let [inTurn, most] = [0, 0]
   server.get('/', async () => {
@@ -170,7 +170,7 @@ it('other work gets its turn between the requests of a user, also when they all 
     client.write('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')
     return await once(client, 'data')
   }
-  // only at the second time has the server taken all connections
+  // The server has accepted all connections only by the second round.
   for (let i = 0; i < 2; i++) await Promise.all(clients.map(ask))
   expect(most).toBeLessThanOrEqual(16)
 })

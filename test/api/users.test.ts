@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { localNetwork } from '../support/network.ts'
 
-it('unknown fields of a user are ignored: by them an administrator could shut the owner out of the page', async () => {
+it('ignores unknown user fields, which could lock the owner out of the dashboard', async () => {
   const { api, close } = await localNetwork(0)
   onTestFinished(close)
   await api.call('POST', '/v1/auth/users', { id: 'ada', name: 'Ada', lastLogin: 'x' })

@@ -2,7 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { LedgerAccess } from '../../src/coordinator/access/ledger.ts'
 import { localNetwork } from '../support/network.ts'
 
-it('a look at one purse lists no other accounts: each job leaves one, and a member can ask often', async () => {
+it('reads one account without scanning all accounts', async () => {
   const { api, close } = await localNetwork(0, '1000')
   onTestFinished(close)
   const listed = vi.spyOn(LedgerAccess.prototype, 'accounts')

@@ -62,7 +62,7 @@ afterAll(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-it('tells of the end of a job, signed, and over a restart until it is heard', async () => {
+it('signs a job notification and retries it across a restart', async () => {
   const url = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/jobs`
   const { webhook, secret } = await api.call('POST', '/v1/computing/webhooks', { url })
   await api.call('POST', `/v1/computing/webhooks/${webhook.id}/test`)
@@ -92,7 +92,7 @@ it('tells of the end of a job, signed, and over a restart until it is heard', as
   expect(again?.headers['webhook-signature']).toBe(`v1,${createHmac('sha256', key).update(signed).digest('base64')}`)
 })
 
-it('tells of a failure in a few lines, however long the address is that it names', async () => {
+it('truncates a long URL in a failure notification', async () => {
   const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
   const { webhook } = await api.call('POST', '/v1/computing/webhooks', { url: `${base}/jobs` })
   const app = await pushPython(api, 'app', 'pass\n')
@@ -104,7 +104,7 @@ it('tells of a failure in a few lines, however long the address is that it names
   await api.call('DELETE', `/v1/computing/webhooks/${webhook.id}`)
 })
 
-it('tells a user at once, however many addresses of another one do not answer', async () => {
+it('does not delay a user behind the unresponsive webhooks of another', async () => {
   const base = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}`
   const app = await pushPython(api, 'app', 'pass\n')
   const endJob = async (who: Api): Promise<void> => {

@@ -3,7 +3,7 @@ import { startNode, until } from './support/nodes.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 
-it('gives the secrets of a job to many tasks at a time, and says no each time', async () => {
+it('coalesces concurrent requests for job secrets and does not cache refusals', async () => {
   const asked: string[] = []
   const coordinator = await startNode({
     role: 'coordinator',

@@ -3,14 +3,14 @@ import { BandwidthMeter } from '../../src/network/bandwidth-meter.ts'
 
 const MIB = 1024 * 1024
 
-describe('a bandwidth', () => {
+describe('the bandwidth meter', () => {
   let now = 0
   const clock = { now: () => now }
   const after = (ms: number) => async (): Promise<void> => {
     now += ms
   }
 
-  it('is smoothed over transfers, and begins with what is known', async () => {
+  it('smooths over transfers, starting from the initial estimate', async () => {
     const meter = new BandwidthMeter(clock)
     expect(meter.bytesPerSecond).toBe(0)
     await meter.measure(MIB, after(100))
@@ -22,7 +22,7 @@ describe('a bandwidth', () => {
     expect(other.bytesPerSecond).toBe(5 * MIB)
   })
 
-  it('is that of all transfers at a time together', async () => {
+  it('sums concurrent transfers', async () => {
     const meter = new BandwidthMeter(clock)
     const ends: (() => void)[] = []
     const transfer = async (): Promise<void> => {
@@ -37,7 +37,7 @@ describe('a bandwidth', () => {
     expect(meter.bytesPerSecond).toBe(4 * MIB)
   })
 
-  it('says nothing of what is small, or fails', async () => {
+  it('ignores small and failed transfers', async () => {
     const meter = new BandwidthMeter(clock)
     await meter.measure(1000, after(1))
     await expect(

@@ -22,7 +22,7 @@ async function fetchFrom(a: TestNode, b: TestNode, ref: BlobRef, signal = never)
   await b.transport.fetch(a.transport.self, ref, b.blobs, signal)
 }
 
-/** Has all streams for content seem full to those who ask on them. Returns what ends that. */
+/** Simulates backpressure on all outbound blob streams. Returns a function that undoes it. */
 function withFullLine(any: Stream): () => void {
   const all = Object.getPrototypeOf(any) as Stream
   const { send } = all as { readonly send: (this: Stream, data: unknown) => boolean }
@@ -43,9 +43,9 @@ async function startStored(): Promise<Awaited<ReturnType<typeof openBlobStore>>>
   return store
 }
 
-describe('blobs', () => {
+describe('blob transfer', () => {
   it.each([0, 1, 100, 65_536, 2 ** 20, 2 ** 20 + 1, 5 * 2 ** 20, 9 * 2 ** 20 + 12_345])(
-    'brings %i bytes',
+    'transfers %i bytes',
     async size => {
       const { a, b } = await startPair()
       const bytes = randomBytes(size)
@@ -55,7 +55,7 @@ describe('blobs', () => {
     }
   )
 
-  it.each([1, 5_000, 200_000, 5 * 2 ** 20 + 3])('brings %i bytes from disk to disk', async size => {
+  it.each([1, 5_000, 200_000, 5 * 2 ** 20 + 3])('transfers %i bytes from disk to disk', async size => {
     const [from, into] = [await startStored(), await startStored()]
     const a = await startNode({ blobs: from })
     const b = await startNode({ peers: [a.address] })
@@ -66,7 +66,7 @@ describe('blobs', () => {
     expect(Buffer.compare(await bytesOf(into.open(ref.sha256)), bytes)).toBe(0)
   })
 
-  it('brings many at once over few streams', async () => {
+  it('transfers many blobs concurrently', async () => {
     const { a, b } = await startPair()
     const refs = await Promise.all(
       Array.from({ length: 60 }, async (_, index) => await a.blobs.put(randomBytes(index * 5000)))
@@ -79,13 +79,13 @@ describe('blobs', () => {
     for (const ref of refs) expect(await b.blobs.size(ref.sha256)).toBe(ref.size)
   })
 
-  it('says NS_E_BLOB_MISSING and goes on', async () => {
+  it('reports NS_E_BLOB_MISSING and stays usable', async () => {
     const { a, b } = await startPair()
     await expect(fetchFrom(a, b, refOf(randomBytes(10)))).rejects.toMatchObject({ code: 'NS_E_BLOB_MISSING' })
     await fetchFrom(a, b, await a.blobs.put(randomBytes(10)))
   })
 
-  it('refuses content that is not what its hash says', async () => {
+  it('rejects a hash mismatch', async () => {
     const { a, b } = await startPair()
     const ref = refOf(randomBytes(3 * 2 ** 20))
     a.blobs.plant(ref.sha256, randomBytes(3 * 2 ** 20))
@@ -93,7 +93,7 @@ describe('blobs', () => {
     expect(await b.blobs.has(ref.sha256)).toBe(false)
   })
 
-  it.each([-1, 1])('refuses content that is %i byte off its size', async off => {
+  it.each([-1, 1])('rejects a size that is off by %i', async off => {
     const { a, b } = await startPair()
     const bytes = randomBytes(2 ** 20)
     const ref = await a.blobs.put(bytes)
@@ -101,14 +101,14 @@ describe('blobs', () => {
     expect(await b.blobs.has(ref.sha256)).toBe(false)
   })
 
-  it('refuses a reference of no bytes to something else', async () => {
+  it('rejects a zero-size reference to non-empty content', async () => {
     const { a, b } = await startPair()
     await expect(fetchFrom(a, b, { ...refOf(randomBytes(3)), size: 0 })).rejects.toMatchObject({
       code: 'NS_E_BLOB_CORRUPT'
     })
   })
 
-  it('refuses a reply that is no reply', async () => {
+  it('rejects a malformed reply', async () => {
     const peer = await rawPeer()
     await peer.node.handle(BLOB_PROTOCOL, async stream => {
       stream.send(new Uint8Array(400).fill(0xff))
@@ -121,7 +121,7 @@ describe('blobs', () => {
     })
   })
 
-  it.each(['with', 'after'])('keeps nothing that a peer sends %s the content', async when => {
+  it.each(['with', 'after'])('resets the stream on extra bytes sent %s the content', async when => {
     const [peer, b, content] = [await rawPeer(), await startNode(), randomBytes(9)]
     const reply = BlobReply.encode({ status: BlobStatus.FOUND, size: 9, length: 9 })
     const streams: Stream[] = []
@@ -136,7 +136,7 @@ describe('blobs', () => {
     await until(() => streams[0]?.status === 'reset', 2000)
   })
 
-  it('says NS_E_UNREACHABLE when the peer hangs up within the content', async () => {
+  it('reports NS_E_UNREACHABLE when the peer closes the stream early', async () => {
     const peer = await rawPeer()
     await peer.node.handle(BLOB_PROTOCOL, async stream => {
       await stream.close()
@@ -149,7 +149,7 @@ describe('blobs', () => {
     })
   })
 
-  it.each(['stops within a piece', 'reads nothing'])('keeps little in memory of a peer that %s', async how => {
+  it.each(['stops within a piece', 'reads nothing'])('buffers little for a peer that %s', async how => {
     const [peer, b] = [await rawPeer(), await startNode()]
     const [size, length] = [2 ** 23, 2 ** 20]
     await peer.node.handle(BLOB_PROTOCOL, stream => {
@@ -169,12 +169,12 @@ describe('blobs', () => {
     await until(() => stored >= 2 * length - 128 * 1024, 4000)
   })
 
-  it('says NS_E_UNREACHABLE without a connection', async () => {
+  it('reports NS_E_UNREACHABLE without a connection', async () => {
     const [a, b] = [await startNode(), await startNode()]
     await expect(fetchFrom(a, b, refOf(randomBytes(1)))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   })
 
-  it('gives content only to those who may have it', async () => {
+  it('serves only authorized peers', async () => {
     const a = await startNode({ authorize: (_peer, sha256) => sha256.startsWith('0') })
     const b = await startNode({ peers: [a.address] })
     await until(() => b.ups.length === 1)
@@ -186,7 +186,7 @@ describe('blobs', () => {
     })
   })
 
-  it('stops at once when aborted half-way, and the peer can be asked again', async () => {
+  it('can be aborted midway and retried', async () => {
     const { a, b } = await startPair()
     const ref = await a.blobs.put(randomBytes(40 * 2 ** 20))
     const abort = new AbortController()
@@ -222,11 +222,11 @@ describe('blobs', () => {
   })
 })
 
-// for each of them a file would be opened, and a megabyte read
+// Each request would open a file and read a megabyte.
 it.each([
   ['its first byte', 0, 1],
   ['its last byte', 2 ** 21 - 1, 0]
-])('a peer that asks for %s again and again has its stream ended', async (_, offset, answered) => {
+])('closes a blob stream on repeated requests for %s', async (_, offset, answered) => {
   const blobs = await startStored()
   const { sha256 } = await blobs.put(randomBytes(2 ** 21))
   const [a, peer] = [await startNode({ blobs }), await rawPeer()]
@@ -239,11 +239,11 @@ it.each([
   expect(count).toBe(answered)
 })
 
-// it would take room on the disk that no rule of the owner counts, for as long as the peer keeps its stream
+// An open deleted file uses disk space outside any quota for as long as the peer keeps the stream.
 it.runIf(process.platform === 'linux').each([
   ['asks for no more', 0],
   ['reads no more', 2 ** 20]
-])('deleted content does not stay open for a peer that %s', async (_, length) => {
+])('closes a deleted blob for a peer that %s', async (_, length) => {
   const blobs = await startStored()
   const { sha256 } = await blobs.put(randomBytes(2 ** 22))
   const [a, peer] = [await startNode({ blobs }), await rawPeer()]

@@ -4,7 +4,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
-/** libp2p's classes have these properties, their types do not. */
+/** libp2p internals that its types omit. */
 interface Inside {
   readonly components: {
     readonly addressManager: { readonly transportAddresses: { readonly addresses: ReadonlyMap<string, unknown> } }
@@ -16,7 +16,7 @@ function inside({ node }: RawPeer): Inside['components'] {
   return (node as unknown as Inside).components
 }
 
-/** Has a peer listen at a new relay, which seems to be at this host and names the other one as well. */
+/** Makes `peer` listen on a new relay that appears to be at `host` and advertises `named`. */
 async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawPeer> {
   const relay = await rawPeer({ serveRelay: true })
   const [address] = relay.node.getMultiaddrs()
@@ -27,8 +27,8 @@ async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawP
   return relay
 }
 
-describe('a stranger that serves as a relay, and leaves', () => {
-  it('leaves no listener behind', async () => {
+describe('an untrusted relay that disconnects', () => {
+  it('leaks no listener', async () => {
     const peer = await rawPeer()
     const before = inside(peer).transportManager.getListeners().length
     const relay = await listenAt(peer, '11.22.33.44')
@@ -36,7 +36,7 @@ describe('a stranger that serves as a relay, and leaves', () => {
     await until(() => inside(peer).transportManager.getListeners().length === before)
   })
 
-  it('takes no address of another relay with it, and leaves none behind', async () => {
+  it('withdraws its own addresses but not those of another relay', async () => {
     const peer = await rawPeer()
     const honest = await listenAt(peer, '11.22.33.44')
     const stranger = await listenAt(peer, '55.66.77.88', '11.22.33.44')
@@ -47,14 +47,14 @@ describe('a stranger that serves as a relay, and leaves', () => {
   })
 })
 
-// each time costs milliseconds for each peer. An answer of the DHT that names the node itself has the same effect
-it('a node tells its peers of changes seldom when a stranger keeps causing them, and of the last one too', async () => {
-  // before the node starts: it reads the clock then, and sets a timer for its first change
+// A push costs milliseconds per peer. A DHT response that lists the node itself also triggers one.
+it('throttles identify pushes but still sends the last change', async () => {
+  // Must precede the start, when the node reads the clock and sets its first timer.
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
   onTestFinished(() => void vi.useRealTimers())
   const { node } = await rawPeer({ dht: true })
   const seal = vi.spyOn(RecordEnvelope, 'seal')
-  // a minute and a half, so that the last change comes between two turns
+  // 90 seconds, so that the last change falls between two pushes.
   for (let port = 1; port <= 75; port++) {
     await node.peerStore.merge(node.peerId, { multiaddrs: [multiaddr(`/ip4/11.22.33.66/tcp/${port}`)] })
     await vi.advanceTimersByTimeAsync(1200)

@@ -9,14 +9,14 @@ const bid = (round: number): Message => ({
 })
 
 describe('control stream', () => {
-  it('tells both sides of each other, with what they said', async () => {
+  it('reports each peer to the other with its Hello', async () => {
     const { a, b } = await startPair()
     expect(a.ups[0]).toMatchObject({ peer: b.transport.self, hello: { role: 'worker', version: 1 } })
     expect(b.ups[0]).toMatchObject({ peer: a.transport.self, hello: { role: 'coordinator' } })
     expect(a.transport.peers()).toEqual([b.transport.self])
   })
 
-  it('delivers messages in order, those of one turn in one frame', async () => {
+  it('delivers messages in order, batching each turn into one frame', async () => {
     const { a, b } = await startPair()
     for (let round = 0; round < 500; round++) expect(b.transport.send(a.transport.self, bid(round))).toBe(true)
     await until(() => messagesOf(a).length === 500)
@@ -24,7 +24,7 @@ describe('control stream', () => {
     expect(messagesOf(a).map(message => message.bid?.round)).toEqual(Array.from({ length: 500 }, (_, round) => round))
   })
 
-  it('splits what does not fit into one frame and keeps the order', async () => {
+  it('splits a large batch into frames in order', async () => {
     const { a, b } = await startPair()
     const text = 'x'.repeat(16_384)
     for (let chunk = 0; chunk < 100; chunk++) {
@@ -47,7 +47,7 @@ describe('control stream', () => {
     ).toEqual(Array.from({ length: 5000 }, (_, round) => round))
   })
 
-  it('lets other messages pass long ones that are in no hurry, and loses none of those', async () => {
+  it('lets messages overtake large low-priority ones without losing any', async () => {
     const { a, b } = await startPair()
     const behind = async (chunk: number, text: string, signal = new AbortController().signal): Promise<boolean> =>
       await b.transport.sendBehind(
@@ -55,7 +55,7 @@ describe('control stream', () => {
         { log: { attempt: { jobId: 'j-aaaaaaaaaaaaaaaa', chunk, epoch: 1 }, stream: 'stdout', text } },
         signal
       )
-    // more than a queue takes
+    // More than the queue holds.
     const chunks = Array.from({ length: 600 }, (_, chunk) => chunk)
     const long = chunks.map(async chunk => await behind(chunk, 'x'.repeat(16_384)))
     const [givenUp, short] = [behind(700, 'x'.repeat(16_384), AbortSignal.abort()), behind(800, 'one line')]
@@ -66,7 +66,7 @@ describe('control stream', () => {
     expect(came).toEqual([0, 1, 2, 3, 800, 900, ...chunks.slice(4)])
   })
 
-  it('refuses to send what every peer would refuse, and says so', async () => {
+  it('refuses to send an invalid message and logs why', async () => {
     const { a, b } = await startPair()
     expect(
       b.transport.send(a.transport.self, {
@@ -83,12 +83,12 @@ describe('control stream', () => {
     await until(() => messagesOf(a).length === 1)
   })
 
-  it('says false for a peer that is not there', async () => {
+  it('returns false for an unconnected peer', async () => {
     const node = await startNode()
     expect(node.transport.send('12D3KooWnobody', bid(1))).toBe(false)
   })
 
-  it('comes back by itself when the other side restarts with the same identity', async () => {
+  it('reconnects when the peer restarts with the same identity', async () => {
     const { a, b } = await startPair()
     const address = a.address.replace(/\/p2p\/.*/, '')
     await a.transport.close()
@@ -110,7 +110,7 @@ describe('control stream', () => {
         peers: [other.address]
       })
     const [a, b] = await Promise.all([again(one, two), again(two, one)])
-    // what was sent on the stream that lost is gone: senders repeat, as they do after any loss
+    // Messages on the discarded stream are lost, so resend as after any loss.
     const hears = async (from: TestNode, to: TestNode, round: number): Promise<void> => {
       await until(() => {
         from.transport.send(to.transport.self, bid(round))
@@ -128,7 +128,7 @@ describe('control stream', () => {
     }
   })
 
-  it('dials a peer by its bare address too', async () => {
+  it('dials an address without a peer id', async () => {
     const a = await startNode()
     const b = await startNode({ peers: [a.address.replace(/\/p2p\/.*/, '')] })
     await until(() => b.transport.peers().includes(a.transport.self))
@@ -181,7 +181,7 @@ describe('control stream', () => {
     expect(b.transport.peers()).toEqual([a.transport.self])
   })
 
-  it('goes on after a frame that the node could not handle', async () => {
+  it('continues after a frame handler throws', async () => {
     let frames = 0
     const onFrame = (): void => {
       frames++
@@ -199,7 +199,7 @@ describe('control stream', () => {
     expect(a.log.filter(({ level }) => level === 'error')).toHaveLength(2)
   })
 
-  it('bounds what waits for a peer', async () => {
+  it('bounds the send queue of a peer', async () => {
     const { a, b } = await startPair()
     const text = 'x'.repeat(60_000)
     let accepted = 0

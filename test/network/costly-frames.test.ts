@@ -11,10 +11,10 @@ import { messagesOf, startNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
 
-describe('a stranger with costly frames', () => {
-  it('is gone with its connection, although it was told to wait', async () => {
+describe('frame cost accounting', () => {
+  it('detects the disconnect of a throttled peer', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
-    // no time passes for the rates, so that it has to wait for seven seconds on any machine
+    // Freeze the rate limiter's clock so that the delay is seven seconds on any machine.
     const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     onTestFinished(() => clock.mockRestore())
     const stream = await greet(peer, a)
@@ -32,22 +32,22 @@ describe('a stranger with costly frames', () => {
     ['proofs', field(17, often(5))],
     ['contents', field(6, often(3))],
     ['lots', field(27, often(3))]
-  ])('is refused early with a hundred thousand empty %s', (_, parts) => {
+  ])('rejects a frame of 100,000 empty %s early', (_, parts) => {
     const frame = Frame.encode({ messages: [Buffer.concat([...parts, DRAIN])] })
     expect(() => openFrame(frame, 'a peer')).toThrow('more parts')
   })
 
-  it('pays for offers, whose names can take a fifth of a millisecond to make plain', () => {
+  it('charges extra for an offer, whose name can take 0.2 ms to sanitize', () => {
     const offer = { ...Offer.decode(new Uint8Array()), name: '\u0f73'.repeat(256) }
-    // each that is counted may take some tens of microseconds
+    // One unit of weight stands for tens of microseconds.
     expect(weightOf([{ offer }])).toBeGreaterThanOrEqual(10)
   })
 
-  it('pays for saying that it takes no more work, which has thousands of jobs looked through', () => {
+  it('charges extra for a drain, which scans thousands of jobs', () => {
     expect(weightOf([{ drain: {} }])).toBeGreaterThanOrEqual(1000)
   })
 
-  it('is not one that shows as many files as fit into a frame', () => {
+  it('accepts a frame full of revealed files', () => {
     const hash = new Uint8Array(32)
     const files = Array.from({ length: 100 }, () => ({ path: 'a', content: refToWire({ sha256: hex(hash), size: 0 }) }))
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 0 }
@@ -56,7 +56,7 @@ describe('a stranger with costly frames', () => {
     expect(openFrame(frame, 'a peer').messages).toHaveLength(60)
   })
 
-  it('is not a coordinator whose users ask for GPUs without a name', () => {
+  it('accepts announcements with empty GPU names', () => {
     const requirements = { ...Requirements.decode(new Uint8Array()), gpus: Array.from({ length: 16 }, () => '') }
     const announce = { ...Announce.decode(new Uint8Array()), jobId: 'j-aaaaaaaaaaaaaaaa', requirements }
     const frame = Frame.encode({ messages: Array.from({ length: 100 }, () => encodeMessage({ announce })) })
@@ -66,7 +66,7 @@ describe('a stranger with costly frames', () => {
   it.each([
     ['valid', DRAIN],
     ['invalid', EMPTY_REVEAL]
-  ])('pays for a message that has eighty thousand bodies, of which the last is %s', async (_, last) => {
+  ])('charges for decoding a message of 80,000 bodies whose last is %s', async (_, last) => {
     const taken: number[] = []
     const take = (amount: number): number => {
       taken.push(amount)
@@ -75,26 +75,26 @@ describe('a stranger with costly frames', () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     await greet(peer, a)
     await until(() => a.ups.length === 1)
-    // the connection has its share already: this is the one of the next control stream
+    // The connection already has its share, so this mocks that of the next control stream.
     const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take, end: () => undefined })
     onTestFinished(() => shares.mockRestore())
     const stream = await greet(peer, a)
     await until(() => a.ups.length === 2)
     taken.length = 0
-    // so that it takes time on any machine
+    // Make decoding appear slow on any machine.
     const now = performance.now.bind(performance)
     let late = 0
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + (late += 10))
     onTestFinished(() => clock.mockRestore())
     stream.send(framed(Frame.encode({ messages: [Buffer.concat([Buffer.alloc(240_000, DRAIN), last])] })))
     await until(() => a.frames.length === 1 || a.downs.length === 2)
-    // its bytes alone count as 400 messages
+    // The bytes alone count as 400 messages.
     expect(Math.max(0, ...taken)).toBeGreaterThan(600)
   })
 })
 
-describe('a stranger that asks for content on many streams', () => {
-  it('has one part of the rate of its host for them all', async () => {
+describe('the blob streams of an untrusted peer', () => {
+  it('use one share of the host rate limit', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     await greet(peer, a)
     await until(() => a.ups.length === 1)
@@ -112,7 +112,7 @@ describe('a stranger that asks for content on many streams', () => {
     await until(() => end.mock.calls.length === 1)
   })
 
-  it('has one turn for them all, and then other work goes on', async () => {
+  it('use one time slice, then yield to the event loop', async () => {
     let [asked, most] = [0, 0]
     const authorize = (): boolean => {
       if (asked === 0) setImmediate(() => (asked = 0))
@@ -133,7 +133,7 @@ describe('a stranger that asks for content on many streams', () => {
         for (let i = 0; i < 50; i++) await reader.readMessage(100)
       })
     )
-    // five fit into a turn, and each stream may have begun one more
+    // Five requests fit in a slice, and each stream may have started one more.
     expect(most).toBeLessThan(22)
   })
 })

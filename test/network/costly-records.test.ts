@@ -7,7 +7,7 @@ import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
 
-/** A stranger connects to a node, and then says that it has these protocols. */
+/** Connects an untrusted peer to a node and pushes these protocols through identify. */
 async function told(protocols: readonly string[]): Promise<{ a: RawPeer; stranger: RawPeer; connection: Connection }> {
   const [a, stranger] = [await rawPeer({ dht: true }), await rawPeer()]
   let heard = 0
@@ -21,22 +21,22 @@ async function told(protocols: readonly string[]): Promise<{ a: RawPeer; strange
   return { a, stranger, connection }
 }
 
-describe('what a stranger says of itself', () => {
-  it('is kept without names of protocols that take long to sort', async () => {
+describe('the record of an untrusted peer', () => {
+  it('omits protocol names that are slow to sort', async () => {
     const { a, stranger } = await told(['\u0f73'.repeat(2000), `/${'a'.repeat(1000)}`, '/plain/1.0.0'])
     expect((await a.node.peerStore.get(stranger.node.peerId)).protocols).toEqual(['/plain/1.0.0'])
   })
 
-  it('is not read and written again for each stream that it opens', async () => {
+  it('is not rewritten for each new stream', async () => {
     const { a, stranger, connection } = await told(['/plain/1.0.0'])
-    // libp2p's class has this property, its type does not
+    // libp2p internals that its types omit.
     const { store } = a.node.peerStore as unknown as { readonly store: { merge: () => unknown } }
     const merge = vi.spyOn(store, 'merge')
     for (let i = 0; i < 5; i++) await stranger.node.services.ping.ping(connection.remotePeer)
     expect(merge).not.toHaveBeenCalled()
   })
 
-  it('leaves nothing behind when it says that it is a relay, after more protocols than are kept', async () => {
+  it('leaks no relay discovery entry when the hop protocol is past the protocol limit', async () => {
     const { a, stranger } = await told([...Array.from({ length: 64 }, (_, i) => `/${i}`), RELAY_V2_HOP_CODEC])
     await stranger.node.stop()
     await until(() => a.node.getConnections().length === 0)

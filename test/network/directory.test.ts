@@ -11,8 +11,8 @@ import { startNode } from './support/nodes.ts'
 const FOUND = { timeout: 25_000, interval: 50 }
 const coordinator = { role: 'coordinator', dht: true } as const
 
-describe('the directory', () => {
-  it('leads a worker that knows one coordinator to another, and to where that one has moved', async () => {
+describe('the DHT', () => {
+  it('lets a worker discover a second coordinator and find it again after it moves', async () => {
     const bootstrap = await startNode(coordinator)
     const other = await startNode({ ...coordinator, peers: [bootstrap.address] })
     const worker = await startNode({ dht: true, peers: [bootstrap.address] })
@@ -31,7 +31,7 @@ describe('the directory', () => {
     }, FOUND)
   })
 
-  it('is searched however often a stranger comes and goes as a coordinator', async () => {
+  it('is still searched while an untrusted coordinator keeps reconnecting', async () => {
     const node = await bareNode({ dht: true })
     const seeks = { satisfied: () => true, ask: vi.fn() }
     const rest = { random: { fraction: () => 0 }, log: createLogger('silent'), onFound: () => undefined }
@@ -48,7 +48,7 @@ describe('the directory', () => {
     expect(seeks.ask).toHaveBeenCalledOnce()
   })
 
-  it('keeps the latest of what strangers ask it to keep', async () => {
+  it('evicts the oldest records when full', async () => {
     const store = new BoundedDatastore(3)
     for (const name of ['a', 'b', 'c', 'a', 'd']) await store.put(new Key(name), new Uint8Array([1]))
     const kept = []
@@ -57,9 +57,9 @@ describe('the directory', () => {
   })
 })
 
-describe('what may be dialled', () => {
+describe('the dial policy', () => {
   const id = '12D3KooWS9DY3ACXcQSqjwvVNAjLvDRY39GZ3duUEjqQzShXYo7J'
-  it('is no address of this machine or its network that a stranger names', () => {
+  it('blocks private addresses from untrusted peers', () => {
     const policy = new DialPolicy(false)
     for (const address of [
       '/ip4/127.0.0.1/tcp/22',
@@ -89,7 +89,7 @@ describe('what may be dialled', () => {
     expect(new DialPolicy(true).mayDial(multiaddr('/ip4/127.0.0.1/tcp/22'))).toBe(true)
   })
 
-  it('is nothing of its own network that has a public address, unless its owner names it', () => {
+  it('blocks public addresses of the local network unless configured', () => {
     const own = { family: 'IPv6', netmask: '', mac: '', internal: false, cidr: null } as const
     const policy = new DialPolicy(false, () => ({
       eth0: [
@@ -104,7 +104,7 @@ describe('what may be dialled', () => {
     expect(near.filter(address => policy.mayDial(multiaddr(address)))).toEqual(near)
   })
 
-  it('is what its owner named, at that port only', () => {
+  it('allows a configured address on its port only', () => {
     const policy = new DialPolicy(false)
     policy.allow(multiaddr('/ip4/10.0.0.1/tcp/4001'))
     policy.allow(multiaddr('/dns4/Coordinator.home/tcp/4002'))
@@ -120,13 +120,13 @@ describe('what may be dialled', () => {
     expect([...may, ...mayNot].filter(address => policy.mayDial(multiaddr(address)))).toEqual(may)
   })
 
-  it.each(['/ip4/0.0.0.0', '/ip6/::', '/ip6/::ffff:0:0'])('is no port of this machine, announced as %s', host => {
+  it.each(['/ip4/0.0.0.0', '/ip6/::', '/ip6/::ffff:0:0'])('blocks the unspecified address announced as %s', host => {
     const [policy, address] = [new DialPolicy(false), multiaddr(`${host}/tcp/80`)]
     policy.allowAnnounced(address)
     expect(policy.mayDial(address)).toBe(false)
   })
 
-  it('stays what its owner named, however much the local network announces', () => {
+  it('keeps configured addresses under a flood of mDNS announcements', () => {
     const policy = new DialPolicy(false)
     policy.allow(multiaddr('/ip4/10.0.0.1/tcp/4001'))
     for (let i = 0; i < 5000; i++) policy.allowAnnounced(multiaddr(`/ip4/10.0.0.2/tcp/${i + 1}`))
@@ -142,7 +142,7 @@ describe('what may be dialled', () => {
     expect(asked.map(address => policy.mayDial(multiaddr(address)))).toEqual([true, true, false, false, false])
   })
 
-  it('is worth a try when it is an IP address and nothing odd follows, at most eight', () => {
+  it('selects at most eight plain IP or relay addresses', () => {
     const policy = new DialPolicy(false)
     const odd = [
       '/dns4/example.org/tcp/80',

@@ -3,8 +3,8 @@ import { sendEncrypted } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
-// libp2p decrypts them before anything counts them, and a host can begin ten connections a second
-it('a node takes no connection on which thousands of packets come with the end of the handshake', async () => {
+// libp2p decrypts them before any limit applies, and a host may open ten connections per second.
+it('rejects a connection that appends thousands of packets to the handshake', async () => {
   const [stranger, { node }] = [await rawPeer(), await rawPeer()]
   let [taken, isClosed] = [0, false]
   node.addEventListener('connection:open', () => taken++)

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
-/** The places of a node that has dealings with the peers in `known`. */
+/** The connection slots of a node that has a relationship with the peers in `known`. */
 function places() {
   const all: { status: string }[] = []
   const known = new Set<string>()
@@ -31,7 +31,7 @@ function places() {
   return { known, connect, count: () => all.filter(({ status }) => status === 'open').length }
 }
 
-it('keys that come with a lease and then give it back keep no more connections than strangers may', () => {
+it('applies the untrusted connection limit to peers that return their lease', () => {
   const { known, connect, count } = places()
   const other = connect('other', 3)
   for (let key = 0; key < 400; key++) {
@@ -39,11 +39,11 @@ it('keys that come with a lease and then give it back keep no more connections t
     connect(`key ${key}`, 1)
     known.clear()
   }
-  // the last one is a stranger only since it came
+  // The last peer lost its status after the latest check.
   expect([count(), other.status]).toEqual([300 + 1, 'open'])
 })
 
-it('a site has its places for known peers once, also when the node has dialled them', () => {
+it('counts outbound connections against the known-peer slots of a subnet', () => {
   const { known, connect, count } = places()
   for (let key = 0; key < 300; key++) {
     known.add(`key ${key}`)
@@ -52,7 +52,7 @@ it('a site has its places for known peers once, also when the node has dialled t
   expect(count()).toBe(128 + 16)
 })
 
-it('when hundreds give their leases back together, strangers of other hosts keep their places', () => {
+it('keeps peers of other hosts when hundreds return their leases at once', () => {
   const { known, connect, count } = places()
   const other = connect('other', 9)
   for (let key = 0; key < 500; key++) {

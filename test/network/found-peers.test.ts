@@ -10,7 +10,7 @@ import { until } from './support/nodes.ts'
 const newId = async () => peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
 const [OPEN, SILENT] = [4001, 9]
 
-/** A dialer whose node is connected at once at the open port, and waits without end at any other. */
+/** A dialer whose dials succeed immediately on the open port and hang on any other. */
 async function finder() {
   const [connections, closed] = [[] as object[], [] as string[]]
   const node = Object.assign(new EventTarget(), {
@@ -40,29 +40,29 @@ async function finder() {
   return { dialer, find, closed }
 }
 
-describe('when strangers name more peers than a worker keeps', () => {
-  it('it keeps those that are connected, though others are said to be on their host', async () => {
+describe('eviction of discovered peers', () => {
+  it('keeps connected peers when others are advertised on their host', async () => {
     const { dialer, find, closed } = await finder()
     const honest = [await find('11.22.33.3', OPEN), await find('11.22.33.3', OPEN)]
     for (let n = 0; n < 600; n++) await find(n % 16 === 0 ? '11.22.33.3' : `11.99.${n >> 8}.${n & 255}`, SILENT)
     expect([closed, honest.filter(peer => dialer.isWanted(peer))]).toEqual([[], honest])
   })
 
-  it('it gives up those that were named for a host after one that it is dialling there', async () => {
+  it('drops the newer candidates of a host before one that is being dialled', async () => {
     const { dialer, find } = await finder()
     const away = await find('11.22.33.3', SILENT)
     for (let n = 0; n < 600; n++) await find(n % 16 === 0 ? '11.22.33.3' : `11.99.${n >> 8}.${n & 255}`, SILENT)
     expect(dialer.isWanted(away)).toBe(true)
   })
 
-  it('it makes room at a host that has nearly all, though one of another host is away', async () => {
+  it('evicts from a dominant host before an unreachable peer of another host', async () => {
     const { dialer, find } = await finder()
     for (let n = 0; n < 255; n++) await find('11.22.33.66', OPEN)
     await find('11.99.0.1', SILENT)
     expect(dialer.isWanted(await find('11.22.33.3', SILENT))).toBe(true)
   })
 
-  it('it closes no connection, as they can name all that use it as their relay', async () => {
+  it('closes no connection, since an attacker could list all relay clients', async () => {
     const { find, closed } = await finder()
     for (let n = 0; n < 257; n++) await find(`11.99.${n >> 8}.${n & 254}`, OPEN)
     expect(closed).toEqual([])

@@ -15,8 +15,8 @@ async function peerAt(relay: RawPeer, ip: string): Promise<RawPeer> {
   return peer
 }
 
-it('a host with all connections to a node at a relay gives some up to others, and gets none back', async () => {
-  // it has the time to wait for its turns
+it('redistributes circuits from a host that holds all of them', async () => {
+  // A patient attacker can stay within the rate limit.
   vi.spyOn(TokenBucket.prototype, 'tryTake').mockReturnValue(true)
   const { relay, far } = await behindRelay()
   await answerRelay(far, stream => stream.send(TAKEN))

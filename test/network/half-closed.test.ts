@@ -7,18 +7,18 @@ import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 const MIB = 1024 * 1024
 
-/** libp2p's class has this property, its type does not. */
+/** libp2p internals that its types omit. */
 function socketOf({ node }: RawPeer): Socket {
   return (node.getConnections()[0] as unknown as { readonly maConn: { readonly socket: Socket } }).maConn.socket
 }
 
-it('a stranger that closes its end and reads no more keeps no socket open', async () => {
+it('destroys the socket of a peer that half-closes and stops reading', async () => {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   const { remotePeer } = await stranger.node.dial(a.node.getMultiaddrs())
   await stranger.node.services.ping.ping(remotePeer)
   const [own, other] = [socketOf(a), socketOf(stranger)]
   other.pause()
-  // stands for answers that the system has no more room for
+  // Simulates responses that overflow the kernel send buffer.
   own.write(Buffer.alloc(32 * MIB))
   other.end()
   try {
@@ -30,12 +30,12 @@ it('a stranger that closes its end and reads no more keeps no socket open', asyn
   }
 })
 
-// the system would keep what it has not sent yet for minutes, up to 4 MiB for each of ten connections a second
-it.each(['closes its end', 'breaks the protocol'])('the socket of a stranger that %s is reset', async how => {
+// Otherwise the kernel keeps unsent data for minutes: up to 4 MiB for each of ten connections per second.
+it.each(['closes its end', 'breaks the protocol'])('resets the socket of an untrusted peer that %s', async how => {
   const [a, stranger] = [await startNode({ role: 'coordinator' }), await rawPeer()]
   const stream = await greet(stranger, a)
   await until(() => a.ups.length === 1)
-  // it hears nothing from now on, and so resets nothing itself
+  // Without listeners, the peer cannot reset the socket itself.
   const other = socketOf(stranger).removeAllListeners('data').removeAllListeners('end').removeAllListeners('error')
   other.on('error', () => undefined)
   const reset = vi.spyOn(Socket.prototype, 'resetAndDestroy')
@@ -46,7 +46,7 @@ it.each(['closes its end', 'breaks the protocol'])('the socket of a stranger tha
   await until(() => a.downs.length === 1)
 })
 
-it('a peer behind a Unix socket, which cannot be reset, leaves without an error', async () => {
+it('disconnects cleanly on a Unix socket, which cannot be reset', async () => {
   const [a, path] = [await startNode({ role: 'coordinator' }), join(await tempDir(), 's')]
   const tunnel = createServer(from => {
     const to = connect(Number(a.address.split('/')[4]), '127.0.0.1')

@@ -5,8 +5,8 @@ import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { startNode } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
-// somebody in between can hold packets up and let them go together, and false content earns a worker a strike
-it('a peer is not said to send false content when too much of it comes at once', async () => {
+// An on-path attacker can delay packets and release them together, and corrupt content earns the worker a strike.
+it('does not report a packet burst as corrupt content', async () => {
   const [a, peer] = [await startNode({ role: 'coordinator' }), await rawPeer()]
   const pings = Buffer.concat(Array.from({ length: 2000 }, (_, i) => frameHead(0, i, FRAME.ping, 1)))
   await peer.node.handle(BLOB_PROTOCOL, stream =>

@@ -18,23 +18,23 @@ import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field, LONG_ID, longPart } from './support/wire.ts'
 
-/** What a node of the DHT keeps. */
+/** The DHT's provider store. */
 interface Providers {
   readonly addProvider: (cid: CID, provider: PeerId) => Promise<void>
   readonly getProviders: (cid: CID) => Promise<readonly PeerId[]>
   readonly loadProviders: (cid: CID) => Promise<{ readonly size: number }>
 }
 
-/** What asks other nodes of the DHT. */
+/** The DHT's RPC client. */
 interface Asking {
   readonly sendRequest: (to: PeerId, question: object, options: object) => AsyncIterable<{ readonly name: string }>
 }
 
-describe('strangers cannot end or stop a node by the DHT', () => {
+describe('the DHT under attack', () => {
   const [GET_VALUE, ADD_PROVIDER, GET_PROVIDERS, FIND_NODE] = [1, 2, 3, 4]
   const [P2P, DNS] = [421, 53]
 
-  /** What one peer asks another that serves the DHT. */
+  /** Encodes a DHT request. */
   function question(type: number, key: Uint8Array, provider: readonly Uint8Array[] = []): Uint8Array {
     const about = provider.length === 0 ? [] : field(9, Buffer.concat(provider))
     return framed(Buffer.concat([Uint8Array.of(0x08, type), ...field(2, key), ...about])).subarray()
@@ -46,7 +46,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     return server
   }
 
-  /** With the limits for each host. */
+  /** Starts a node with per-host limits enabled. */
   async function amongStrangers(): Promise<NetworkNode> {
     const node = await bareNode({ dht: true })
     await node.start()
@@ -61,7 +61,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     return stream
   }
 
-  /** One that can do something, with these addresses. */
+  /** Encodes a provider with these addresses. */
   const provider = ({ node }: RawPeer, addresses: readonly Multiaddr[]): Uint8Array[] => [
     ...field(1, node.peerId.toMultihash().bytes),
     ...addresses.flatMap(({ bytes }) => field(2, bytes))
@@ -101,13 +101,13 @@ describe('strangers cannot end or stop a node by the DHT', () => {
       'many questions at a time',
       ({ node }: RawPeer) => Array.from({ length: 9 }, () => question(GET_PROVIDERS, node.peerId.toCID().bytes))
     ]
-  ])('with %s for the DHT', async (_, ask) => {
+  ])('resets a stream that sends %s', async (_, ask) => {
     const [server, peer] = [await dhtServer(), await rawPeer()]
     const stream = await askDht(server, peer, ...ask(peer))
     await until(() => stream.status === 'reset', 5000)
   })
 
-  it('nor learn there where a node is that keeps out of it, by asking for its id', async () => {
+  it('does not disclose a peer that opted out of the DHT', async () => {
     const [server, asker] = [await dhtServer(), await rawPeer()]
     const [listed, unlisted] = [await dhtServer(), await rawPeer()]
     const heard = new Set<string>()
@@ -117,12 +117,12 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     const isNamed = async (peer: RawPeer): Promise<boolean> =>
       await answerNames(await askDht(server, asker, question(FIND_NODE, peer.node.peerId.toMultihash().bytes)), peer)
     expect([await isNamed(listed), await isNamed(unlisted)]).toEqual([true, false])
-    // as when strangers have pushed its record out, and it was asked since
+    // As if its record had been evicted and then recreated by a query.
     await server.node.peerStore.patch(listed.node.peerId, { protocols: ['/nightshift/kad/1.0.0'] })
     expect(await isNamed(listed)).toBe(true)
   })
 
-  it('by an answer of the DHT that names thousands of peers', async () => {
+  it('rejects a response with thousands of peers', async () => {
     const [node, peer] = [await dhtServer(), await rawPeer()]
     const answer = async (count: number): Promise<string | undefined> => {
       const named = field(8, Buffer.concat(provider(peer, peer.node.getMultiaddrs())))
@@ -141,7 +141,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect([await answer(10), await answer(2000)]).toEqual(['PEER_RESPONSE', 'QUERY_ERROR'])
   })
 
-  it('by many answers of the DHT, whose peers each take milliseconds to store', async () => {
+  it('rate-limits storing peers from responses', async () => {
     const [node, peer] = [await amongStrangers(), await rawPeer()]
     const named = Array.from({ length: 100 }, (_, i) => field(8 + (i % 2), Buffer.concat(provider(peer, [])))).flat()
     await peer.node.handle('/nightshift/kad/1.0.0', stream => {
@@ -162,14 +162,14 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(stored).toBeLessThan(250)
   })
 
-  it('by addresses of another peer that leave no room in its record, which each new stream adds to', async () => {
+  it('opens streams to a peer whose record was filled with addresses', async () => {
     const [node, other] = [await amongStrangers(), await rawPeer()]
     const { peerId } = other.node
     const say = async (...lengths: readonly number[]): Promise<number> => {
       const multiaddrs = lengths.map((length, i) => multiaddr(`/dns4/${'a'.repeat(length)}/tcp/${i + 1}`))
       return (await node.peerStore.merge(peerId, { multiaddrs })).addresses.length
     }
-    // the longest that still fits; one that does not replaces all others
+    // Find the longest address that fits. One that overflows replaces all others.
     for (let last = 220, kept = 0; kept < 61; last -= 4) {
       await node.peerStore.delete(peerId)
       for (const length of [247, 249]) await say(...Array.from({ length: 30 }, () => length))
@@ -178,9 +178,9 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     await expect(other.node.services.ping.ping(node.getMultiaddrs())).resolves.toBeTypeOf('number')
   })
 
-  it('by many long answers of the DHT, whose addresses are all read', async () => {
+  it('rate-limits large responses', async () => {
     const [node, peer] = [await amongStrangers(), await rawPeer()]
-    // a field that nobody knows
+    // An unknown field.
     const answer = Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(15, Buffer.alloc(200_000))])
     await peer.node.handle('/nightshift/kad/1.0.0', stream => void stream.send(framed(answer)))
     await node.dial(peer.node.getMultiaddrs())
@@ -197,7 +197,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     ['an id of thousands of bytes', () => field(1, LONG_ID)],
     ['such an id in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(P2P, 2000))]],
     ['such a name in an address', (peer: RawPeer) => [...provider(peer, []), ...field(2, longPart(DNS, 2000))]]
-  ])('by an answer of the DHT with %s, which takes time by the square of that', async (_, named) => {
+  ])('rejects a response that takes quadratic time to parse: %s', async (_, named) => {
     const [{ node }, peer] = [await dhtServer(), await rawPeer()]
     await peer.node.handle('/nightshift/kad/1.0.0', stream => {
       stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(named(peer)))])))
@@ -210,7 +210,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(last).toBe('QUERY_ERROR')
   })
 
-  /** Has a node ask a stranger, which answers with one peer at these addresses. */
+  /** Makes a node query an untrusted peer, which returns one peer with these addresses. */
   async function askStranger(policy: DialPolicy, addresses: readonly string[]): Promise<void> {
     const [{ node }, peer] = [await rawPeer({ dht: true, policy }), await rawPeer()]
     const id = peerIdFromPrivateKey(await generateKeyPair('Ed25519')).toMultihash().bytes
@@ -227,7 +227,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(events).toContain('PEER_RESPONSE')
   }
 
-  it('by an answer of the DHT with thousands of addresses, each of which would be looked at', async () => {
+  it('examines only a few of thousands of addresses in a response', async () => {
     const policy = new DialPolicy(false)
     const mayDial = vi.spyOn(policy, 'mayDial')
     const addresses = Array.from({ length: 2000 }, (_, i) => `/ip4/127.0.0.1/tcp/${i + 1}`)
@@ -236,7 +236,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(mayDial.mock.calls.length).toBeLessThan(200)
   })
 
-  it('by names in an answer of the DHT, for each of which it would open a socket and ask the DNS', async () => {
+  it('does not resolve DNS names from a response', async () => {
     const a = await rawPeer()
     const records: Record<string, string> = {
       '_dnsaddr.boot.test': '/dnsaddr/one.boot.test',
@@ -253,7 +253,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(String((await (await rawPeer({ policy })).node.dial(told)).remotePeer)).toBe(a.peerId)
   })
 
-  it('by an id that is a URL with a very long host, which takes seconds to read', async () => {
+  it('rejects a peer id that is a URL with a very long host', async () => {
     const [{ node }, peer] = [await dhtServer(), await rawPeer()]
     const host = Array.from({ length: 60_000 }, (_, i) => String.fromCodePoint(0x4e00 + (i % 20_000))).join('')
     const url = Buffer.from(` ht\ttp:\\/me@${host}`)
@@ -273,7 +273,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
       expect(new URL(honest).href).toBe(honest)
   })
 
-  it('by saying hundreds of times at once that it serves the DHT', async () => {
+  it('deduplicates a protocol that is advertised hundreds of times', async () => {
     const [server, peer] = [await dhtServer(), await rawPeer()]
     const connection = await peer.node.dial(server.node.getMultiaddrs())
     const named = Array.from({ length: 300 }, () => field(3, Buffer.from('/nightshift/kad/1.0.0'))).flat()
@@ -290,7 +290,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(told).toBe(1)
   })
 
-  it('by saying again and again that its addresses have changed', async () => {
+  it('rate-limits incoming identify pushes', async () => {
     const [node, peer] = [await amongStrangers(), await rawPeer()]
     const connection = await peer.node.dial(node.getMultiaddrs())
     let heard = 0
@@ -307,7 +307,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(heard).toBeLessThan(100)
   })
 
-  it('with addresses that cannot be dialled, or not be read again', async () => {
+  it('does not store undialable or unparsable addresses', async () => {
     const [{ node }, { node: other }] = [await rawPeer(), await rawPeer()]
     const [good, relay] = ['/ip4/192.0.2.1/tcp/1', `/p2p/${node.peerId.toString()}/p2p-circuit`]
     const addresses = [good, good + relay, good + '/ws'.repeat(100), `${good}/p2p/${'1'.repeat(200)}`]
@@ -316,7 +316,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(kept.map(it => it.multiaddr.toString())).toEqual([good, good + relay])
   })
 
-  it('by many questions whose answers take long', async () => {
+  it('rate-limits requests by processing time', async () => {
     const node = await amongStrangers()
     await node.services.dht?.setMode('server')
     const [peer, now] = [await rawPeer(), performance.now.bind(performance)]
@@ -339,13 +339,13 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(answers).toBeLessThan(20)
   })
 
-  it('with records that are signed by RSA, whose keys can make that slow to check', async () => {
+  it('rejects RSA-signed records, which can be slow to verify', async () => {
     const key = await generateKeyPair('RSA', 1024)
     const record = await RecordEnvelope.seal(new PeerRecord({ peerId: peerIdFromPrivateKey(key) }), key)
     await expect(RecordEnvelope.openAndCertify(record.marshal(), PeerRecord.DOMAIN)).rejects.toThrow('Ed25519')
   })
 
-  it('with a key for RSA in a handshake, which can have it read far beyond its end', async () => {
+  it('rejects a malformed RSA handshake key without reading past its end', async () => {
     const [node, privateKey] = [await amongStrangers(), await generateKeyPair('Ed25519')]
     const stranger = await createNode({
       privateKey,
@@ -357,7 +357,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     })
     await stranger.start()
     onTestFinished(async () => await stranger.stop())
-    // a list in place of the bytes of the key. Its numbers say "an integer of 0x999999 bytes"
+    // A sequence in place of the key bytes. Its values encode "an integer of 0x999999 bytes".
     const raw = Buffer.from(`30000201013000020102020183${'020163'.repeat(3)}`, 'hex')
     Object.defineProperty(privateKey, 'publicKey', { value: { type: 'RSA', raw } })
     const from = Uint8Array.from.bind(Uint8Array)
@@ -372,9 +372,9 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(longest).toBeLessThan(65_536)
   })
 
-  it('by what it says in the DHT before it is forgotten', async () => {
+  it('still lists providers after the record of one was evicted', async () => {
     const [server, gone, here] = [await dhtServer(), await rawPeer(), await rawPeer()]
-    // an answer repeats the key
+    // The response echoes the key.
     const key = server.node.peerId.toCID().bytes
     for (const peer of [here, gone]) {
       await askDht(server, peer, question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs())))
@@ -388,7 +388,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect(await answerNames(stream, here)).toBe(true)
   })
 
-  it('by questions of who can do something, when thousands said that they can', async () => {
+  it('bounds the providers loaded per request', async () => {
     const { node } = await dhtServer()
     const { providers } = node.services.dht as unknown as { providers: Providers }
     for (let i = 0; i < 500; i++)
@@ -396,7 +396,7 @@ describe('strangers cannot end or stop a node by the DHT', () => {
     expect((await providers.loadProviders(node.peerId.toCID())).size).toBeLessThan(50)
   })
 
-  it('by many keys that say in the DHT again and again what another says, too', async () => {
+  it('still returns an honest provider during a Sybil attack', async () => {
     const [server, honest] = [await dhtServer(), await rawPeer()]
     const key = server.node.peerId.toCID().bytes
     await askDht(server, honest, question(ADD_PROVIDER, key, provider(honest, honest.node.getMultiaddrs())))

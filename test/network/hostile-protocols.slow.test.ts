@@ -13,7 +13,7 @@ import { startNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field, LONG_ID } from './support/wire.ts'
 
-describe('strangers cannot end or stop a node by the protocols of libp2p', () => {
+describe('libp2p protocols under attack', () => {
   const line = (text: string): Buffer => Buffer.from(`${String.fromCharCode(text.length + 1)}${text}\n`)
   const header = line('/multistream/1.0.0')
   const ENDLESS_LENGTH = Buffer.alloc(5, 0x80)
@@ -21,7 +21,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
   it.each([
     ['a name without end', ENDLESS_LENGTH],
     ['the name of another encryption', line('/none')]
-  ])('without a key, by %s', async (_, name) => {
+  ])('closes a connection that sends %s before the handshake', async (_, name) => {
     const a = await startNode()
     const port = Number(multiaddr(a.address).getComponents()[1]?.value)
     const socket = connect(port, '127.0.0.1').on('error', () => undefined)
@@ -33,7 +33,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     ['a name without end', ENDLESS_LENGTH],
     ['many names', Buffer.concat(Array.from({ length: 9 }, () => line('/none')))],
     ['a message without end', Buffer.concat([line('/ipfs/id/push/1.0.0'), ENDLESS_LENGTH])]
-  ])('with %s on a stream', async (_, lines) => {
+  ])('resets a stream that sends %s', async (_, lines) => {
     const [STREAM, SYN, RESET] = [1001, 1, 8]
     const a = await startNode({ role: 'coordinator', dht: true })
     const peer = await rawPeer()
@@ -54,7 +54,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
   it.each([
     ['streams that it opens and resets', (i: number) => [FRAME.window, 1001 + 2 * i] as const],
     ['pings of the connection', () => [FRAME.ping, 0] as const]
-  ])('with thousands of %s', async (_, frame) => {
+  ])('disconnects a peer after thousands of %s', async (_, frame) => {
     const [SYN, RESET] = [1, 8]
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
@@ -64,14 +64,14 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
       const [type, stream] = frame(i)
       return [frameHead(stream, 0, type, SYN), ...(stream === 0 ? [] : [frameHead(stream, 0, type, RESET)])]
     })
-    // a busy machine reads so slowly that it never is too much
+    // Freeze the clock, or a busy machine would read too slowly to reach the rate limit.
     const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     onTestFinished(() => clock.mockRestore())
     carrier(peer).maConn.send(Buffer.concat(frames.flat()))
     await until(() => peer.node.getConnections().length === 0)
   })
 
-  /** What a peer says of itself, on so many streams: each name is two letters. */
+  /** Identify pushes full of two-character protocol names, on `streams` streams. */
   function namesOfProtocols(streams: number): readonly Buffer[] {
     const [SYN, NAMES, MESSAGES] = [1, 2000, 8]
     const names = Buffer.concat(Array.from({ length: NAMES }, (_, i) => Buffer.from([0x1a, 2, i & 0x7f, i >> 7])))
@@ -86,12 +86,12 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     ['packets of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(0), 100_000)],
     ['frames of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(48_000, frameHead(1, 0)), 60)],
     ['names of protocols', (peer: RawPeer) => carrier(peer).maConn.send(Buffer.concat(namesOfProtocols(60)))]
-  ])('with any number of %s, which cost others at its address nothing', async (_, flood) => {
+  ])('throttles a flood of %s without affecting peers at the same address', async (_, flood) => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const [peer, other] = [await rawPeer(), await rawPeer()]
     for (const each of [other, peer]) await greet(each, a)
     await until(() => a.ups.length === 2)
-    // a busy machine reads so slowly that it never is too much
+    // Freeze the clock, or a busy machine would read too slowly to reach the rate limit.
     const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     const before = a.transport.traffic()
     flood(peer)
@@ -106,7 +106,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     }
   })
 
-  it('with packets that have no bytes at all', async () => {
+  it('disconnects a peer that sends zero-length packets', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     await greet(peer, a)
@@ -115,7 +115,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     await until(() => peer.node.getConnections().length === 0, 3000)
   })
 
-  it('nor have others at its address cut off that fetch much at once', async () => {
+  it('keeps a busy honest peer that shares the address of an attacker', async () => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const refs = await Promise.all(Array.from({ length: 40 }, async (_, i) => await a.blobs.put(Buffer.from(`${i}`))))
     const [peer, worker] = [await rawPeer(), await startNode({ peers: [a.address] })]
@@ -130,7 +130,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(a.downs).toMatchObject([{ peer: peer.peerId }])
   })
 
-  it('but one that needs many streams has them', async () => {
+  it('allows an honest peer many streams', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const { remotePeer } = await peer.node.dial(multiaddr(a.address))
@@ -139,7 +139,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(await peer.node.services.ping.ping(remotePeer)).toBeGreaterThan(0)
   })
 
-  it('with a wrong answer to a ping, on a connection that is full', async () => {
+  it('survives a wrong ping response on a congested connection', async () => {
     let aheadMs = 0
     const a = await startNode({ role: 'coordinator', clock: { now: () => Date.now() + aheadMs } })
     const peer = await rawPeer()
@@ -154,7 +154,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     }
     await greet(peer, a)
     await until(() => a.ups.length === 1)
-    // it has said nothing for a while
+    // Make the peer appear idle.
     aheadMs = 60_000
     await until(() => pinged !== 0)
     const readOn = await stopReading(peer, a)
@@ -163,12 +163,12 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     muxer.maConn.send(Buffer.concat([frameHead(pinged, answer.length), answer]))
     await until(() => a.transport.traffic() > before)
     readOn()
-    // an error that nothing handles would end the process, and fails this run
+    // An unhandled error here would crash a node and fails the test run.
     await startNode({ peers: [a.address] })
     await until(() => a.ups.length === 2)
   })
 
-  /** Serves as a relay that gives an address without a host, among good ones. Returns how often it was asked. */
+  /** Acts as a relay that advertises an address without a host. Returns a getter for its request count. */
   async function serveAsRelay({ node }: RawPeer): Promise<() => number> {
     const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
     const end = varint.encode(Math.floor(Date.now() / 1000) + 3600)
@@ -181,7 +181,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     return () => asked
   }
 
-  it('as a relay that it did not choose', async () => {
+  it('rejects a self-appointed relay', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const asked = await serveAsRelay(peer)
@@ -191,12 +191,12 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(asked()).toBe(0)
   })
 
-  it('as its relay, with an address that is none', async () => {
+  it('survives a relay address without a host', async () => {
     const peer = await rawPeer()
     await serveAsRelay(peer)
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
     await until(() => a.transport.reachability().relay?.peer === peer.peerId, 4000)
-    // an error that nothing handles would end the process, and fails this run
+    // An unhandled error here would crash a node and fails the test run.
     for (const connection of peer.node.getConnections()) connection.abort(new Error('gone'))
     await until(() => a.transport.reachability().relay === undefined)
   })
@@ -204,7 +204,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
   it.each([
     ['a peer that is none', multiaddr('/ip4/127.0.0.1/tcp/1/p2p/1abc').bytes],
     ['a name that grows too long as a text', Buffer.concat([Uint8Array.of(53, 100), Buffer.alloc(100, 0xff)])]
-  ])('as its relay, with %s in an address when it renews the reservation', async (_, address) => {
+  ])('survives a reservation renewal whose address contains %s', async (_, address) => {
     const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
     const peer = await rawPeer()
     const limits = vi.spyOn(LIMITS as { relayReservationMs: number }, 'relayReservationMs', 'get').mockReturnValue(1200)
@@ -215,12 +215,12 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
       stream.send(framed(Buffer.concat([IS_STATUS, ...field(3, reservation), OK])))
     })
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
-    // an error that nothing handles would end the process, and fails this run
+    // An unhandled error here would crash a node and fails the test run.
     await until(() => asked > 2)
     expect(a.transport.addresses()).toEqual([expect.stringContaining(`/p2p/${peer.peerId}/p2p-circuit`)])
   })
 
-  it('as the relay of a connection, with an end that has more behind it', async () => {
+  it('survives a relay that sends data with its FIN', async () => {
     const [relay, peer] = [await rawPeer(), await rawPeer()]
     const port = Number(peer.node.getMultiaddrs()[0]?.getComponents()[1]?.value)
     const [IS_STATUS, OK, FIN] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), 4]
@@ -233,7 +233,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
         else stream.send(framed(Buffer.concat([IS_STATUS, OK])))
         isAsked = true
       })
-      // the node may also end it as usual, when something else went first: then only its half of the stream ends
+      // Depending on timing, the node may close gracefully, which only half-closes the stream.
       for (const end of ['close', 'remoteCloseWrite'] as const) stream.addEventListener(end, () => socket.destroy())
       socket.on('data', data => {
         if (stream.status === 'open') stream.send(data)
@@ -245,12 +245,12 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     await until(() => a.log.some(({ about, text }) => about['peer'] === peer.peerId && text.startsWith('no control')))
     const [connection] = peer.node.getConnections()
     endNext()
-    // an error that nothing handles would end the process, and fails this run
+    // An unhandled error here would crash a node and fails the test run.
     carrier(peer).maConn.send(Buffer.alloc(12, 0xff))
     await until(() => connection?.status !== 'open')
   })
 
-  it('by saying that it has other addresses, which it would ask others to dial instead of its own', async () => {
+  it('does not advertise a forged observed address', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const { publicKey } = peer.node.peerId
@@ -269,7 +269,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(a.transport.addresses().filter(address => address.includes('1.2.3.4'))).toEqual([])
   })
 
-  /** Sends a request to connect a peer with a long id. Returns the bytes of the longest id that was made a text. */
+  /** Sends CONNECT with an oversized peer id. Returns the byte length of the longest id that was base58-encoded. */
   async function longestAfterConnect(stream: Stream, type: number): Promise<number> {
     const encode = vi.spyOn(base58btc, 'encode')
     onTestFinished(() => encode.mockRestore())
@@ -279,13 +279,13 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     return Math.max(0, ...encode.mock.calls.map(([bytes]) => bytes.length))
   }
 
-  it('by asking a relay for a peer with such an id', async () => {
+  it('does not encode an oversized peer id in a hop request', async () => {
     const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const stream = await peer.node.dialProtocol(relay.node.getMultiaddrs(), '/libp2p/circuit/relay/0.2.0/hop')
     expect(await longestAfterConnect(stream, 1)).toBeLessThan(100)
   })
 
-  it('as its relay, with a peer that has such an id', async () => {
+  it('does not encode an oversized peer id in a stop request', async () => {
     const peer = await rawPeer()
     await serveAsRelay(peer)
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
@@ -294,14 +294,14 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
     expect(await longestAfterConnect(stream, 0)).toBeLessThan(100)
   })
 
-  it('with a message of megabytes for a relay', async () => {
+  it('rejects a relay message of several megabytes', async () => {
     const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const stream = await peer.node.dialProtocol(relay.node.getMultiaddrs(), '/libp2p/circuit/relay/0.2.0/hop')
     stream.send(varint.encode(4_000_000))
     await until(() => stream.status === 'reset', 3000)
   })
 
-  describe('with what libp2p keeps and never reads', () => {
+  describe('streams that libp2p buffers but never reads', () => {
     const [HOP, STOP] = ['/libp2p/circuit/relay/0.2.0/hop', '/libp2p/circuit/relay/0.2.0/stop']
     const RESERVE = framed(Uint8Array.of(0x08, 0))
     const REFUSED = framed(Uint8Array.of(0x08, 1, 0x20, 0xca, 0x01))
@@ -312,7 +312,7 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
 
     async function open(peer: RawPeer, to: RawPeer, protocol: string): Promise<Stream> {
       const connection = await peer.node.dial(to.node.getMultiaddrs())
-      // a node takes one question of who it is at a time, and each connection begins with one
+      // Only one identify stream is allowed at a time, and each connection starts with one.
       await peer.node.services.ping.ping(to.node.peerId)
       await until(() => to.node.getConnections(peer.node.peerId)[0]?.streams.length === 0)
       return await connection.newStream(protocol)
@@ -351,13 +351,13 @@ describe('strangers cannot end or stop a node by the protocols of libp2p', () =>
           return stream
         }
       ]
-    ])('behind %s', async (_, begin) => {
+    ])('are reset on data that follows %s', async (_, begin) => {
       const stream = await begin(await rawPeer({ serveRelay: true }), await rawPeer())
       stream.send(Buffer.concat(Array.from({ length: 12 }, () => framed(new Uint8Array(8000)).subarray())))
       await until(() => stream.status === 'reset', 2000)
     })
 
-    it('on a stream that they never close', async () => {
+    it('time out if the peer never closes them', async () => {
       const timers = vi.spyOn(globalThis, 'setTimeout')
       const stream = await open(await rawPeer(), await rawPeer(), '/ipfs/id/1.0.0')
       await until(() => stream.remoteWriteStatus === 'closed')

@@ -7,12 +7,12 @@ import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
-/** What a relay says that gives a place, until the year 2242. */
+/** A response that grants a reservation until the year 2242. */
 const RESERVED = Buffer.of(0x08, 2, 0x1a, 6, 0x08, 0x80, 0x80, 0x80, 0x80, 0x20, 0x28, 100)
-/** What it says when it passes a connection on. */
+/** A response that accepts a circuit. */
 const CONNECTED = Buffer.of(0x08, 2, 0x28, 100)
 
-/** A relay that leaves it to the test what is done with a question. */
+/** A relay whose requests the test handles. */
 async function falseRelay(onAsked: (stream: Stream, connection: Connection) => void): Promise<RawPeer> {
   const relay = await rawPeer()
   await relay.node.handle(RELAY_V2_HOP_CODEC, async (stream, connection) => {
@@ -30,8 +30,8 @@ async function listenAt({ node }: RawPeer, relay: RawPeer): Promise<void> {
   await node.services.own.listen(`${addressOf(relay)}/p2p-circuit`)
 }
 
-describe('a stranger that serves as a relay', () => {
-  it('keeps no place when its connection ends with its answer', async () => {
+describe('a malicious relay', () => {
+  it('leaves no reservation when it disconnects as it responds', async () => {
     const peer = await rawPeer()
     const relay = await falseRelay((stream, connection) => {
       const { maConn, muxer } = connection as Connection & {
@@ -49,7 +49,7 @@ describe('a stranger that serves as a relay', () => {
     expect(peer.node.services.own.relayed()).toEqual([])
   })
 
-  it('has only the first of its addresses looked at, as thousands take a fifth of a second', async () => {
+  it('has only the first of its thousands of addresses parsed', async () => {
     const addresses = Array.from({ length: 1600 }, (_, i) => Buffer.of(0x12, 8, 4, 11, 9, i >> 8, i & 255, 6, 1, 1))
     const reservation = framed(Buffer.concat([Buffer.of(0x08, 1), ...addresses])).subarray()
     const answer = Buffer.concat([Buffer.of(0x08, 2, 0x1a), reservation, Buffer.of(0x28, 100)])
@@ -60,8 +60,8 @@ describe('a stranger that serves as a relay', () => {
     expect(reads.mock.calls.length).toBeLessThan(800)
   })
 
-  // libp2p would read it byte by byte as a length, for seconds in which nothing else runs
-  it('has a connection ended that begins with junk right behind its answer', async () => {
+  // libp2p would parse the junk byte by byte as a length, blocking the event loop for seconds.
+  it('cannot open a circuit with junk appended to its response', async () => {
     const [peer, far] = [await rawPeer(), await rawPeer()]
     const heard = Promise.withResolvers<unknown>()
     const relay = await falseRelay(stream => {
@@ -72,8 +72,8 @@ describe('a stranger that serves as a relay', () => {
     expect(await heard.promise).toBeUndefined()
   })
 
-  // they would count as connections through that one, which bounds how often one host may ask for such
-  it('brings no connections by way of another relay of the node', async () => {
+  // They would be attributed to the other relay while bypassing its per-host rate limit.
+  it('cannot deliver circuits through another relay of the node', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     const hostile = await falseRelay(stream => stream.send(framed(RESERVED)))
     for (const relay of [honest, hostile]) await listenAt(peer, relay)
@@ -86,14 +86,14 @@ describe('a stranger that serves as a relay', () => {
     expect(await answer).toBeUndefined()
   })
 
-  // each link of such a chain would stay as the relay of the next, beyond all bounds on connections
-  it('is asked for no connection through another relay, although it has dialled the node as well', async () => {
+  // Each hop would be kept as the relay of the next, bypassing all connection limits.
+  it('is never chained behind another relay, even if also connected directly', async () => {
     const [peer, first, second] = [await rawPeer(), await rawPeer({ serveRelay: true }), await rawPeer()]
     const asked = vi.fn((stream: Stream) => stream.abort(new Error('no')))
     await second.node.handle(RELAY_V2_HOP_CODEC, asked, { runOnLimitedConnection: true })
     await listenAt(second, first)
     const relayed = await peer.node.dial(multiaddr(`${addressOf(first)}/p2p-circuit/p2p/${second.peerId}`))
-    // as a relay that names no limits
+    // Simulate a relay that declares no limits.
     relayed.limits = undefined
     await second.node.dial(peer.node.getMultiaddrs(), { force: true })
     await until(() => peer.node.getConnections(second.node.peerId).length === 2)
@@ -102,7 +102,7 @@ describe('a stranger that serves as a relay', () => {
     expect(asked).not.toHaveBeenCalled()
   })
 
-  it('has no question to another relay forgotten by a late answer', async () => {
+  it('cannot cancel a request to another relay by responding late', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     const asked = Promise.withResolvers<Stream>()
     const late = listenAt(peer, await falseRelay(asked.resolve))
@@ -115,8 +115,8 @@ describe('a stranger that serves as a relay', () => {
   })
 })
 
-describe('a place at a relay', () => {
-  it('is renewed, also after a refusal, and given up when it has run out', async () => {
+describe('a relay reservation', () => {
+  it('is renewed after a refusal and dropped on expiry', async () => {
     const limits = vi.spyOn(LIMITS as { relayReservationMs: number }, 'relayReservationMs', 'get').mockReturnValue(1500)
     onTestFinished(() => limits.mockRestore())
     const peer = await rawPeer()

@@ -79,7 +79,7 @@ describe('a peer that breaks the protocol', () => {
     await stream.close()
     await until(() => faultsOf(a, peer).includes('FRAME_TRUNCATED'))
     expect(a.downs).toHaveLength(1)
-    // somebody in between can bring that about, and a ban would close all other ways too
+    // An on-path attacker can cause this, and a ban would block all other routes too.
     expect(new PeerFault('FRAME_TRUNCATED', '').offence).toBe(false)
   })
 
@@ -93,7 +93,7 @@ describe('a peer that breaks the protocol', () => {
     expect(a.frames).toEqual([])
   })
 
-  it('is banned after the third time', async () => {
+  it('is banned after the third violation', async () => {
     const a = await startNode()
     const peer = await rawPeer()
     for (let time = 1; time <= 3; time++) {
@@ -115,7 +115,7 @@ describe('a peer that breaks the protocol', () => {
     expect(a.transport.peers()).toEqual([])
   })
 
-  it('cannot make the node pile up messages by not reading them', async () => {
+  it('cannot grow the send queue without bound by not reading', async () => {
     const { a, b } = await startPair()
     const peer = await rawPeer()
     const stream = await greet(peer, a)
@@ -124,7 +124,7 @@ describe('a peer that breaks the protocol', () => {
     const text = 'x'.repeat(60_000)
     let sent = 0
     let refusals = 0
-    // frames leave one turn after they were queued, so many refusals in a row mean that nothing leaves any more
+    // Frames are sent one turn after queuing, so many consecutive refusals mean that the stream is blocked.
     while (refusals < 50) {
       if (
         a.transport.send(peer.peerId, {
@@ -143,7 +143,7 @@ describe('a peer that breaks the protocol', () => {
     await until(() => messagesOf(b).length === 1)
   })
 
-  it('does not mind messages and fields of later versions', async () => {
+  it('is not faulted for messages and fields of later versions', async () => {
     const a = await startNode()
     const peer = await rawPeer()
     const stream = await greet(peer, a)
@@ -157,8 +157,8 @@ describe('a peer that breaks the protocol', () => {
   })
 })
 
-describe('strangers cannot keep others out', () => {
-  it('by one key that opens connections and says nothing', async () => {
+describe('denial-of-service limits', () => {
+  it('close idle and surplus connections of one peer', async () => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const { node } = await rawPeer()
     for (let time = 0; time < 6; time++)
@@ -168,11 +168,11 @@ describe('strangers cannot keep others out', () => {
     await until(() => node.getConnections().length === 0, 30_000)
   })
 
-  it('by many keys on one host', async () => {
+  it('cap untrusted peers per host (Sybil attack)', async () => {
     const [late, friend, ...crowd] = await Promise.all(Array.from({ length: 18 }, rawPeer))
     if (late === undefined || friend === undefined) throw new Error('no peers')
     const a = await startNode({ role: 'coordinator', profile: 'open', isKnown: peer => peer === friend.peerId })
-    // ten connections a second are accepted from one host
+    // A host may open ten connections per second.
     const enter = async (peer: RawPeer): Promise<unknown> => await vi.waitFor(() => greet(peer, a), 10_000)
     for (const peer of crowd) await enter(peer)
     await until(() => a.transport.peers().length === 16)
@@ -192,7 +192,7 @@ describe('strangers cannot keep others out', () => {
     ['the strangers of one host', 'coordinator', false, 33],
     ['workers of one host that have a lease', 'coordinator', true, 132],
     ['coordinators that have paid a worker', 'worker', true, 33]
-  ] as const)('by more messages than %s may send', async (_, role, areKnown, frames) => {
+  ] as const)('throttle messages from %s', async (_, role, areKnown, frames) => {
     const [a, peer] = [await startNode({ role, profile: 'open', isKnown: () => areKnown }), await rawPeer()]
     const [stream, start] = [await greet(peer, a), performance.now()]
     const frame = framed(peer.frame(Array.from({ length: 2000 }, () => commitAck)))
@@ -201,7 +201,7 @@ describe('strangers cannot keep others out', () => {
     expect(performance.now() - start).toBeGreaterThan(2000)
   })
 
-  it('by heartbeats that each name thousands of tasks', async () => {
+  it('throttle heartbeats that list thousands of tasks', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     const stream = await greet(peer, a)
     const live = Array.from({ length: 8000 }, (_, chunk) => ({ jobId: 'j-aaaaaaaaaaaaaaaa', chunk, epoch: 1 }))
@@ -212,7 +212,7 @@ describe('strangers cannot keep others out', () => {
     expect(performance.now() - start).toBeGreaterThan(2000)
   })
 
-  it('by as many messages on one stream after the other', async () => {
+  it('persist across successive control streams', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     const start = performance.now()
     const frame = framed(peer.frame(Array.from({ length: 2000 }, () => commitAck)))
@@ -224,7 +224,7 @@ describe('strangers cannot keep others out', () => {
     expect(performance.now() - start).toBeGreaterThan(2000)
   })
 
-  it('by coming again and again, to be greeted each time', async () => {
+  it('throttle repeated Hellos', async () => {
     const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     const start = performance.now()
     for (let i = 1; i <= 60; i++) {
@@ -234,7 +234,7 @@ describe('strangers cannot keep others out', () => {
     expect(performance.now() - start).toBeGreaterThan(1500)
   })
 
-  it('by questions for content, whether they may have it or not', async () => {
+  it('keep the event loop responsive under unauthorized blob requests', async () => {
     const a = await startNode({ role: 'coordinator', profile: 'open', authorize: () => false })
     const peer = await rawPeer()
     const stream = await (await peer.node.dial(multiaddr(a.address))).newStream(BLOB_PROTOCOL)
@@ -254,7 +254,7 @@ describe('strangers cannot keep others out', () => {
   })
 })
 
-describe('strangers cannot fill the memory', () => {
+describe('untrusted peers cannot exhaust memory', () => {
   it('with a frame of gigabytes', async () => {
     const { a, b } = await startPair()
     const peer = await rawPeer()
@@ -265,7 +265,7 @@ describe('strangers cannot fill the memory', () => {
     expect(b.transport.peers()).toEqual([a.transport.self])
   })
 
-  it('with single bytes that come in large packets', async () => {
+  it('with single bytes that pin large packets', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const stream = await greet(peer, a)
@@ -278,12 +278,12 @@ describe('strangers cannot fill the memory', () => {
     const { maConn } = carrier(peer)
     for (let i = 0; i < PACKETS; i++)
       if (!maConn.send(packet)) await new Promise(resolve => maConn.addEventListener('drain', resolve, { once: true }))
-    // its answer comes when all before it was read
+    // The pong arrives after everything before it was read.
     await carrier(peer).ping()
     expect(process.memoryUsage().arrayBuffers - before).toBeLessThan((PACKETS * FILLING) / 3)
   })
 
-  it('with single bytes for a stream that is not read at the moment', async () => {
+  it('with single bytes on a paused stream', async () => {
     const blobs = await openBlobStore(await tempDir())
     const { sha256 } = await blobs.put(randomBytes(2 ** 20))
     const a = await startNode({ role: 'coordinator', blobs })
@@ -291,7 +291,7 @@ describe('strangers cannot fill the memory', () => {
     const stream = await (await peer.node.dial(multiaddr(a.address))).newStream(BLOB_PROTOCOL)
     stream.pause()
     const request = { sha256: Buffer.from(sha256, 'hex'), offset: 0, length: 2 ** 20 }
-    // its answer waits for this side to read, and what comes then waits too
+    // The response blocks on this side, so later input is buffered.
     stream.send(framed(BlobRequest.encode(request)))
     stream.send(new Uint8Array(80_000))
     const muxer = carrier(peer)
@@ -307,7 +307,7 @@ describe('strangers cannot fill the memory', () => {
     await blobs.close()
   })
 
-  it('with streams that want content and do not read it', async () => {
+  it('with blob streams that they do not read', async () => {
     const [PEERS, STREAMS, MIB] = [10, 8, 2 ** 20]
     const blobs = await openBlobStore(await tempDir())
     const { sha256 } = await blobs.put(randomBytes(2 * MIB))
@@ -320,7 +320,7 @@ describe('strangers cannot fill the memory', () => {
         return await Promise.all(
           Array.from({ length: STREAMS }, async () => {
             const stream = await connection.newStream(BLOB_PROTOCOL)
-            // one byte, so that this side of the connection needs no memory
+            // Request one byte, so that this side uses no memory.
             stream.send(framed(BlobRequest.encode({ sha256: Buffer.from(sha256, 'hex'), offset: 0, length: 1 })))
             return await new StreamReader(stream, 1024).readMessage(256)
           })
@@ -328,13 +328,13 @@ describe('strangers cannot fill the memory', () => {
       })
     )
     expect(answers.flat().filter(answer => answer !== undefined)).toHaveLength(PEERS * STREAMS)
-    // each would read 1 MiB ahead if it were alone
+    // Without a shared budget, each stream would read 1 MiB ahead.
     expect((process.memoryUsage().arrayBuffers - before) / MIB).toBeLessThan(60)
     await a.transport.close()
     await blobs.close()
   })
 
-  it('with more questions than are read, by a line that seems slow', async () => {
+  it('by faking latency to grow the receive window', async () => {
     const [WINDOW, PONG_MS] = [256 * 1024, 300]
     const a = await startNode({ role: 'coordinator', authorize: () => false })
     const peer = await rawPeer()
@@ -358,7 +358,7 @@ describe('strangers cannot fill the memory', () => {
     expect((stream as unknown as { sendWindowCapacity: number }).sendWindowCapacity).toBeLessThanOrEqual(WINDOW)
   })
 
-  it('with what they send behind a question', async () => {
+  it('with data after the last allowed ping', async () => {
     const [a, peer] = [await rawPeer(), await rawPeer()]
     const [PING, MORE] = ['/ipfs/ping/1.0.0', 100_000]
     const stream = await peer.node.dialProtocol(a.node.getMultiaddrs(), PING)
@@ -374,7 +374,7 @@ describe('strangers cannot fill the memory', () => {
     expect(streams.reduce((sum, { readBufferLength }) => sum + readBufferLength, 0)).toBe(0)
   })
 
-  it('with questions whose answers they do not read', async () => {
+  it('with pings whose responses they do not read', async () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     await greet(peer, a)
@@ -388,7 +388,7 @@ describe('strangers cannot fill the memory', () => {
   it.each([
     ['short', 1, 260_000, { heartbeatAck: { unknown: [], ttlMs: 1, sentAtMs: 0 } }],
     ['long', 9, 135, { log: { attempt: commitAck.commitAck?.attempt, stream: 'stdout', text: 'x'.repeat(60_000) } }]
-  ])('with %s messages that wait for them', async (_, peers, messages, message: Message) => {
+  ])('with %s messages queued for them', async (_, peers, messages, message: Message) => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const slow = await Promise.all(Array.from({ length: peers }, rawPeer))
     for (const peer of slow) (await greet(peer, a)).pause()
@@ -415,19 +415,19 @@ describe('strangers cannot fill the memory', () => {
     expect((await node.peerStore.get(peerId)).protocols.length).toBeLessThan(100)
   })
 
-  it('with names of peers that come and go', async () => {
+  it('with peer id churn', async () => {
     const { node } = await rawPeer()
     const [KEPT, MORE] = [4096, 50]
     const seen = { multiaddrs: [multiaddr('/ip4/192.0.2.1/tcp/4600')] }
     for (let i = 0; i < KEPT + MORE; i++)
-      // the hash of a key, here one that nobody has, names a peer
+      // A random hash is a valid peer id.
       await node.peerStore.save(peerIdFromMultihash(createDigest(SHA2_256, randomBytes(32))), seen)
     expect(await node.peerStore.all()).toHaveLength(KEPT)
   })
 })
 
 describe('Transport.disconnect', () => {
-  it('ends the connection and tells why', async () => {
+  it('closes the connection and reports the reason', async () => {
     const { a, b } = await startPair()
     a.transport.disconnect(b.transport.self, 'it lied')
     expect(a.downs[0]).toEqual({ peer: b.transport.self, why: 'it lied' })

@@ -6,7 +6,7 @@ import { loadIdentity } from '../../src/network/identity.ts'
 import { tempDir } from './support/nodes.ts'
 
 describe('identity', () => {
-  it('stays the same, in a file for its owner only', async () => {
+  it('persists in a file with mode 0600', async () => {
     const dir = await tempDir()
     const first = await loadIdentity(dir)
     expect((await loadIdentity(dir)).peerId).toBe(first.peerId)
@@ -15,7 +15,7 @@ describe('identity', () => {
     expect((await loadIdentity(await tempDir())).peerId).not.toBe(first.peerId)
   })
 
-  it('is not made in a folder of another program, of which a node would empty a part', async () => {
+  it('is not created in a directory of another program, which the node would partly erase', async () => {
     const dir = await tempDir()
     await mkdir(join(dir, 'containers'))
     await expect(loadIdentity(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
@@ -36,7 +36,7 @@ describe('identity', () => {
   it.each([
     ['secret', 4 + 5],
     ['public', 4 + 63]
-  ])('is refused when a bit of its %s half is flipped, and takes no other identity', async (_, at) => {
+  ])('is rejected when a bit of its %s half is flipped', async (_, at) => {
     const dir = await tempDir()
     await loadIdentity(dir)
     const file = join(dir, 'identity.key')
@@ -46,13 +46,13 @@ describe('identity', () => {
     await expect(loadIdentity(dir)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
   })
 
-  it('is refused when it is a key of another kind', async () => {
+  it('is rejected unless it is an Ed25519 key', async () => {
     const dir = await tempDir()
     await writeFile(join(dir, 'identity.key'), privateKeyToProtobuf(await generateKeyPair('secp256k1')))
     await expect(loadIdentity(dir)).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT' })
   })
 
-  it('survives an end in the middle of its making', async () => {
+  it('survives a crash during creation', async () => {
     const dir = await tempDir()
     await writeFile(join(dir, 'identity.key.new'), 'half', { mode: 0o600 })
     const { peerId } = await loadIdentity(dir)

@@ -21,7 +21,7 @@ const CODE = {
 }
 
 describe('a join code', () => {
-  it('says all that it was made of, also when it was pasted in two lines', () => {
+  it('round-trips, even when pasted across two lines', () => {
     const text = writeJoinCode(CODE)
     expect(text).toMatch(/^[1-9A-HJ-NP-Za-km-z]+$/)
     const read = readJoinCode(` ${text.slice(0, 50)}\n${text.slice(50)} `)
@@ -31,7 +31,7 @@ describe('a join code', () => {
     })
   })
 
-  it('with a slip, or without its end, is told from a wrong one', () => {
+  it('detects typos and truncation', () => {
     const text = writeJoinCode(CODE)
     const slip = `${text.slice(0, 30)}${text[30] === '7' ? '8' : '7'}${text.slice(31)}`
     for (const wrong of [slip, text.slice(0, -5), '', 'my-code', 'x'.repeat(100_000)])
@@ -39,8 +39,8 @@ describe('a join code', () => {
   })
 })
 
-describe('a machine with a code', () => {
-  it.each(['x', 'é'])('shows no advice of one that does not know the code, and says %s', async letter => {
+describe('joining with a code', () => {
+  it.each(['x', 'é'])('ignores the remedy from a peer with a forged proof of %s characters', async letter => {
     const [{ node }, identity] = [await rawPeer(), await loadIdentity(await tempDir())]
     const answer = { proof: letter.repeat(43), refusal: 'it has moved', remedy: 'join with this code instead' }
     await answerQuestions(node, JOINING, createLogger('silent'), async () => Promise.resolve(answer))
@@ -49,51 +49,48 @@ describe('a machine with a code', () => {
     await expect(joined).rejects.toThrow('another machine answers')
   })
 
-  it.runIf(SLOW)(
-    'becomes one of the owner, until the code ends, and with the codes of this coordinator only',
-    async () => {
-      let now = Date.now()
-      const added: [string, string][] = []
-      const networkKey = new Uint8Array(randomBytes(32))
-      const keyFile = join(await tempDir(), 'network.key')
-      await writeNetworkKey(keyFile, networkKey)
-      const codesOf = (key: Buffer): JoinCodes =>
-        new JoinCodes({
-          key: new ServiceKey(key),
-          clock: { now: () => now },
-          coordinator: {
-            addresses: () => node.transport.addresses(),
-            addOwnMachine: async (peer, name) => {
-              added.push([peer, name ?? ''])
-            }
-          },
-          networkKey
-        })
-      const codes = codesOf(randomBytes(32))
-      const node = await startNode({ role: 'coordinator', networkKey: keyFile, joins: () => codes })
-      const identity = await loadIdentity(await tempDir())
-      const joining = async (code: string, name: string): Promise<unknown> =>
-        await joinCoordinator(readJoinCode(code), { identity, name, signal: new AbortController().signal })
+  it.runIf(SLOW)('adds an own worker only for an unexpired code of this coordinator', async () => {
+    let now = Date.now()
+    const added: [string, string][] = []
+    const networkKey = new Uint8Array(randomBytes(32))
+    const keyFile = join(await tempDir(), 'network.key')
+    await writeNetworkKey(keyFile, networkKey)
+    const codesOf = (key: Buffer): JoinCodes =>
+      new JoinCodes({
+        key: new ServiceKey(key),
+        clock: { now: () => now },
+        coordinator: {
+          addresses: () => node.transport.addresses(),
+          addOwnMachine: async (peer, name) => {
+            added.push([peer, name ?? ''])
+          }
+        },
+        networkKey
+      })
+    const codes = codesOf(randomBytes(32))
+    const node = await startNode({ role: 'coordinator', networkKey: keyFile, joins: () => codes })
+    const identity = await loadIdentity(await tempDir())
+    const joining = async (code: string, name: string): Promise<unknown> =>
+      await joinCoordinator(readJoinCode(code), { identity, name, signal: new AbortController().signal })
 
-      const { code } = codes.create(60_000)
-      expect(await joining(code, 'attic')).toMatchObject({ peer: node.transport.self })
-      expect(await joining(code, 'cellar')).toMatchObject({ peer: node.transport.self })
-      await expect(joining(codesOf(randomBytes(32)).create(60_000).code, 'thief')).rejects.toMatchObject({
-        code: 'NS_E_JOIN',
-        message: expect.stringContaining('did not give out this join code') as string
-      })
-      now += 70_000
-      await expect(joining(code, 'late')).rejects.toMatchObject({
-        code: 'NS_E_JOIN',
-        message: expect.stringContaining('this join code ended at') as string
-      })
-      expect(added).toEqual([
-        [identity.peerId, 'attic'],
-        [identity.peerId, 'cellar']
-      ])
-      await expect(
-        joining(writeJoinCode({ ...readJoinCode(code), networkKey: randomBytes(32) }), 'stranger')
-      ).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
-    }
-  )
+    const { code } = codes.create(60_000)
+    expect(await joining(code, 'attic')).toMatchObject({ peer: node.transport.self })
+    expect(await joining(code, 'cellar')).toMatchObject({ peer: node.transport.self })
+    await expect(joining(codesOf(randomBytes(32)).create(60_000).code, 'thief')).rejects.toMatchObject({
+      code: 'NS_E_JOIN',
+      message: expect.stringContaining('did not give out this join code') as string
+    })
+    now += 70_000
+    await expect(joining(code, 'late')).rejects.toMatchObject({
+      code: 'NS_E_JOIN',
+      message: expect.stringContaining('this join code ended at') as string
+    })
+    expect(added).toEqual([
+      [identity.peerId, 'attic'],
+      [identity.peerId, 'cellar']
+    ])
+    await expect(
+      joining(writeJoinCode({ ...readJoinCode(code), networkKey: randomBytes(32) }), 'stranger')
+    ).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
+  })
 })

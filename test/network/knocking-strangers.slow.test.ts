@@ -5,8 +5,8 @@ import { expect, it } from 'vitest'
 import { createNetworkKey } from '../../src/network/network-key.ts'
 import { startNode, tempDir, until } from './support/nodes.ts'
 
-// the cipher of libp2p keeps some memory of each connection, and has room for 5,120
-it('a private network takes its own nodes after thousands of strangers have knocked', async () => {
+// libp2p's cipher leaks memory per connection and runs out after 5,120.
+it('a private network accepts its nodes after thousands of failed handshakes', async () => {
   const networkKey = join(await tempDir(), 'network.key')
   await createNetworkKey(networkKey)
   const inside = await startNode({ networkKey, role: 'coordinator' })

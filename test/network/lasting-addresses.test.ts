@@ -17,7 +17,7 @@ async function meet(node: NetworkNode, other: NetworkNode): Promise<void> {
   await identified
 }
 
-it('a node knows for more than an hour where peers are that stay or come again, and forgets the others', async () => {
+it('expires addresses after an hour unless the peer stays connected or reconnects', async () => {
   vi.useFakeTimers({ toFake: ['Date', 'setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
   const [node, stays, returns, leaves] = await Promise.all([started(), started(), started(), started()])

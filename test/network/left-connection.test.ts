@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 
-/** An address at which all is passed on to a node, but for the end of a connection. */
+/** Starts a proxy to a node that forwards data but not the close. Returns its address. */
 async function withoutEnds({ address }: TestNode): Promise<string> {
   const sockets: Socket[] = []
   const server = createServer(from => {
@@ -20,12 +20,12 @@ async function withoutEnds({ address }: TestNode): Promise<string> {
   return address.replace(/\/tcp\/\d+/, `/tcp/${(server.address() as AddressInfo).port}`)
 }
 
-// a stranger who has passed one on needs no key to keep it open, with a byte now and then
-it('a node gets the content of a peer that has come back, though the end of its old connection never came', async () => {
+// An on-path attacker needs no key to keep a connection open with an occasional byte.
+it('fetches from a reconnected peer whose old connection never closed', async () => {
   const far = await startNode({ role: 'coordinator', profile: 'open' })
   const near = await startNode({ peers: [await withoutEnds(far)] })
   await until(() => far.ups.length === 1 && near.ups.length === 1)
-  // as it does when nothing has come for a while
+  // Simulate a liveness timeout.
   near.transport.disconnect(far.transport.self, 'no sign of life')
   await until(() => far.ups.length === 2)
   expect(far.downs).toHaveLength(1)

@@ -13,7 +13,7 @@ const PEER = '12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA'
 const at = (port: number): string => `/ip4/192.168.0.2/tcp/${port}/p2p/${PEER}`
 const ROOT = Buffer.of(0)
 
-/** The service on loopback, with the ports of the peers that it has found. */
+/** Starts the mDNS service on loopback. `found` collects the ports of discovered peers. */
 async function listening(): Promise<{
   found: number[]
   send: (packet: Buffer, to?: string) => void
@@ -39,7 +39,7 @@ async function listening(): Promise<{
     sender.close()
     await service.stop()
   })
-  // it hears its own question, and its answer to that
+  // The service receives its own query and its own response.
   const heard: unknown[] = []
   ;(service as unknown as { mdns: NodeJS.EventEmitter }).mdns.on('response', packet => heard.push(packet))
   await until(() => heard.length > 0, 2000)
@@ -53,13 +53,13 @@ async function sendFrom(host: number, packet: Buffer, port: number): Promise<voi
   await setImmediate()
 }
 
-describe('discovery on the local network', () => {
+describe('mDNS discovery', () => {
   it.each([
     ['a text that is cut off, after which the library would begin again', dnsRecord(ROOT, TXT, Buffer.of(), 1)],
     ['a name that points to another', dnsRecord(Buffer.of(0xc0, 12), TXT, Buffer.of())],
     ['a record of another kind', dnsRecord(ROOT, 10, Buffer.of())],
     ['tens of kilobytes', dnsRecord(ROOT, TXT, Buffer.alloc(30_000))]
-  ])('reads no packet with %s', async (_, record) => {
+  ])('drops a packet with %s', async (_, record) => {
     const { found, send } = await listening()
     send(announcement(at(2), record))
     send(announcement(at(3)))
@@ -67,7 +67,7 @@ describe('discovery on the local network', () => {
     expect(found).toEqual([3])
   })
 
-  it('reads no packet with records inside a name, which the library would find there', async () => {
+  it('drops a packet with records embedded in a name', async () => {
     const { send, heard, found } = await listening()
     send(announcement(at(2), dnsRecord(ROOT, PTR, Buffer.concat([ROOT, dnsRecord(ROOT, TXT, Buffer.of(), 1)]))))
     send(announcement(at(3)))
@@ -75,7 +75,7 @@ describe('discovery on the local network', () => {
     expect(heard).toHaveLength(2)
   })
 
-  it('reads only so many packets of one host', async () => {
+  it('rate-limits packets per host', async () => {
     const { found, send } = await listening()
     for (let i = 0; i < 100; i++) send(announcement(at(100 + i)))
     await until(() => {
@@ -85,42 +85,51 @@ describe('discovery on the local network', () => {
     expect(found.length).toBeLessThan(70)
   })
 
-  it.runIf(process.platform === 'linux')('reads only so much of all hosts: one can pose as many', async () => {
-    const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
-    onTestFinished(() => clock.mockRestore())
-    const { found, send, port } = await listening()
-    const long = dnsRecord(ROOT, TXT, Buffer.alloc(15_000, 99))
-    for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host), long), port)
-    clock.mockReturnValue(1000)
-    send(announcement(at(3)))
-    await until(() => found.includes(3))
-    expect(found).toContain(100)
-    expect(found.length).toBeLessThan(40)
-  })
+  it.runIf(process.platform === 'linux')(
+    'rate-limits bytes globally, since source addresses can be spoofed',
+    async () => {
+      const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+      onTestFinished(() => clock.mockRestore())
+      const { found, send, port } = await listening()
+      const long = dnsRecord(ROOT, TXT, Buffer.alloc(15_000, 99))
+      for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host), long), port)
+      clock.mockReturnValue(1000)
+      send(announcement(at(3)))
+      await until(() => found.includes(3))
+      expect(found).toContain(100)
+      expect(found.length).toBeLessThan(40)
+    }
+  )
 
-  it.runIf(process.platform === 'linux')('hears the slowest of a hundred nodes, and later all again', async () => {
-    const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
-    onTestFinished(() => clock.mockRestore())
-    const { found, send, port } = await listening()
-    for (let question = 0; question < 5; question++)
-      for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host)), port)
-    await sendFrom(200, announcement(at(200)), port)
-    await until(() => found.includes(200))
-    clock.mockReturnValue(10_000)
-    send(announcement(at(100)))
-    await until(() => found.at(-1) === 100)
-    expect(found).toHaveLength(102)
-  })
+  it.runIf(process.platform === 'linux')(
+    'finds the slowest of a hundred nodes and suppresses duplicates only temporarily',
+    async () => {
+      const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
+      onTestFinished(() => clock.mockRestore())
+      const { found, send, port } = await listening()
+      for (let question = 0; question < 5; question++)
+        for (let host = 100; host < 200; host++) await sendFrom(host, announcement(at(host)), port)
+      await sendFrom(200, announcement(at(200)), port)
+      await until(() => found.includes(200))
+      clock.mockReturnValue(10_000)
+      send(announcement(at(100)))
+      await until(() => found.at(-1) === 100)
+      expect(found).toHaveLength(102)
+    }
+  )
 
-  it.runIf(process.platform === 'linux')('hears no packet to another address: its sender can be forged', async () => {
-    const { found, send } = await listening()
-    send(announcement(at(2)), '127.0.0.2')
-    send(announcement(at(3)))
-    await until(() => found.includes(3), 2000)
-    expect(found).toEqual([3])
-  })
+  it.runIf(process.platform === 'linux')(
+    'ignores packets sent to another address, whose source can be spoofed',
+    async () => {
+      const { found, send } = await listening()
+      send(announcement(at(2)), '127.0.0.2')
+      send(announcement(at(3)))
+      await until(() => found.includes(3), 2000)
+      expect(found).toEqual([3])
+    }
+  )
 
-  it('believes no host of the internet', () => {
+  it('ignores hosts outside the local network', () => {
     const interfaces = (() => ({
       eth0: [{ family: 'IPv4', address: '93.184.216.34', cidr: '93.184.216.34/24' }]
     })) as unknown as typeof networkInterfaces

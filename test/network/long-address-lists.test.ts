@@ -10,26 +10,26 @@ import { behindRelay } from './support/relayed.ts'
 import { field } from './support/wire.ts'
 
 const bytesOf = (number: number, content: Uint8Array): Buffer => Buffer.concat(field(number, Buffer.from(content)))
-/** An address that nothing else here has a part of. */
+/** A protocol that no other address in this test uses. */
 const UDP = multiaddr('/udp/1')
 const LISTED = Buffer.concat(Array.from({ length: 1000 }, () => bytesOf(2, UDP.bytes)))
 
-/** Returns what says how many of those have been read since. */
+/** Returns a getter for the number of UDP addresses parsed since this call. */
 function countReads(): () => number {
   const reads = vi.spyOn(registry, 'getProtocol')
   return () => reads.mock.calls.filter(([code]) => code === UDP.getComponents()[0]?.code).length
 }
 
 async function longRecord({ node }: RawPeer): Promise<Buffer> {
-  // libp2p's class has this property, its type does not
+  // libp2p internals that its types omit.
   const { privateKey } = (node as unknown as { components: { privateKey: never } }).components
   const record = new PeerRecord({ peerId: node.peerId, multiaddrs: Array.from({ length: 900 }, () => UDP) })
   return bytesOf(8, (await RecordEnvelope.seal(record, privateKey)).marshal())
 }
 
-// they took a quarter of a second, on each of the ten connections that a host may open in a second
-describe('thousands of addresses are not read', () => {
-  it.each(['listed', 'signed', 'observed'] as const)('that a peer has %s when it says who it is', async kind => {
+// Parsing them takes 250 ms, and a host may open ten connections per second.
+describe('oversized address lists are not parsed', () => {
+  it.each(['listed', 'signed', 'observed'] as const)('as %s addresses in identify', async kind => {
     const [a, stranger] = [await rawPeer(), await rawPeer()]
     const said = {
       listed: LISTED,
@@ -54,7 +54,7 @@ describe('thousands of addresses are not read', () => {
   it.each([
     ['a relay', RELAY_V2_HOP_CODEC, 1],
     ['a node by its relay', RELAY_V2_STOP_CODEC, 0]
-  ])('when a connection is asked of %s', async (_, protocol, connect) => {
+  ])('in a CONNECT request to %s', async (_, protocol, connect) => {
     const { relay, far } = await behindRelay()
     const [connection] = (protocol === RELAY_V2_HOP_CODEC ? far : relay).node.getConnections()
     const stream = await connection!.newStream(protocol)

@@ -10,7 +10,7 @@ import { greet, rawPeer } from './support/raw-peer.ts'
 
 const STRANGERS = 6
 
-it('strangers do not each put a whole frame in front of others at a busy node, and lose nothing', async () => {
+it('a busy node admits large frames of untrusted peers in portions, without loss', async () => {
   const busy = Promise.withResolvers<void>()
   const nothing = (): void => undefined
   const store = await openPlainStore(await tempDir())
@@ -53,7 +53,7 @@ it('strangers do not each put a whole frame in front of others at a busy node, a
 it.each([
   ['a long frame', 1, 640],
   ['many short frames', 640, 1]
-])('a stranger that has left with %s is heard out, but not for long', async (_, frames, length) => {
+])('processes %s of a disconnected peer only for a limited time', async (_, frames, length) => {
   const heardWith = async (waitMs: number): Promise<number> => {
     const left = Promise.withResolvers<void>()
     let [now, heard, isDown] = [Date.now(), 0, false]

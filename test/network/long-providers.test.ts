@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals that its types omit. */
 interface Internals {
   readonly providers: { addProvider: (cid: CID, provider: PeerId) => Promise<void> }
   readonly network: {
@@ -15,7 +15,7 @@ interface Internals {
   }
 }
 
-it('strangers with long addresses make no answer of the directory too long', async () => {
+it('keeps a DHT response within the size limit when providers have long addresses', async () => {
   const policy = new DialPolicy(false)
   const [{ node: server }, { node: worker }] = [
     await rawPeer({ dht: true, policy }),

@@ -20,14 +20,14 @@ import { greet, rawPeer } from './support/raw-peer.ts'
 const portOf = ({ address }: TestNode): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
 const addressOf = ({ port }: Pick<Link, 'port'>, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
 
-/** Passes all on to a port; to nothing by default. */
+/** A TCP proxy to `port`, which is closed by default. */
 async function linkTo(port = 1): Promise<Link> {
   const link = await Link.open(port, new Dice(1))
   onTestFinished(async () => await link.close())
   return link
 }
 
-/** The folder of a node whose id follows from the text. */
+/** A data directory whose peer id is derived from `text`. */
 async function folderOf(text: string): Promise<{ readonly dataDir: string; readonly id: string }> {
   const key = await generateKeyPairFromSeed('Ed25519', createHash('sha256').update(text).digest())
   const dataDir = await tempDir()
@@ -35,7 +35,7 @@ async function folderOf(text: string): Promise<{ readonly dataDir: string; reado
   return { dataDir, id: peerIdFromPrivateKey(key).toString() }
 }
 
-/** Returns what lets the time pass after which nodes look for the addresses that their owners named. */
+/** Fakes interval timers. The returned function advances to the next check of configured addresses. */
 function stoppedTime(): () => void {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
@@ -52,9 +52,9 @@ async function staysWithout(between: Link, worker: TestNode, coordinator: TestNo
   expect([worker.downs.length, coordinator.downs.length]).toEqual([1, 1])
 }
 
-// strangers need no key to pass a connection on, and can make it as slow as they like
-describe('a worker goes back to the address that its owner named', () => {
-  it('from one that a stranger named while that did not answer', async () => {
+// An attacker needs no key to proxy a connection and can slow it at will.
+describe('a worker returns to the configured address', () => {
+  it('from an address discovered during an outage', async () => {
     const pass = stoppedTime()
     const coordinator = await startNode({ role: 'coordinator' })
     const { self } = coordinator.transport
@@ -73,7 +73,7 @@ describe('a worker goes back to the address that its owner named', () => {
     await staysWithout(between, worker, coordinator, pass)
   })
 
-  it('while short connections in other ways leave no turn for that', async () => {
+  it('even while short-lived connections keep postponing the redial', async () => {
     const pass = stoppedTime()
     const dialed: object[] = []
     const id = peerIdFromString((await folderOf('a')).id)
@@ -107,8 +107,8 @@ describe('a worker goes back to the address that its owner named', () => {
   })
 })
 
-// they could hold such a dial up, have it take the place of the good connection, cut it, and so get the next one
-it('strangers have no peer dialled at an address of theirs before the one that its owner named has failed', async () => {
+// An attacker could delay such a dial, let it replace the good connection, then cut it to get the next one.
+it('dials no discovered address of a peer until its configured address has failed', async () => {
   const coordinator = await startNode({ role: 'coordinator' })
   const { self } = coordinator.transport
   const silent = createServer(socket => socket.on('error', () => undefined)).listen(0, '127.0.0.1')
@@ -119,15 +119,15 @@ it('strangers have no peer dialled at an address of theirs before the one that i
   const worker = await startNode({ peers: [addressOf(silent.address() as AddressInfo, self)] })
   const [dialer] = start.mock.contexts as Dialer[]
   const { id } = await folderOf('a')
-  // as the relay of another; an answer of the DHT leads to the same
+  // Advertised as another peer's relay. A DHT response has the same effect.
   const asRelay = multiaddr(`${addressOf(await linkTo(portOf(coordinator)), self)}/p2p-circuit`)
   dialer?.addDiscovered({ id: peerIdFromString(id), multiaddrs: [asRelay] })
   await until(() => dialer?.isWanted(id) === false || worker.ups.length > 0)
   expect(worker.ups).toEqual([])
 })
 
-// they can have one dialled whenever the good one is lost, pass it on, and hold back its Hello
-it('a connection on which no Hello comes does not take the good one to the same peer with it', async () => {
+// After any disconnect, an attacker can trigger a dial, proxy it and withhold the Hello.
+it('a Hello timeout does not close the healthy connection to the same peer', async () => {
   const [a, peer] = [await startNode({ role: 'coordinator' }), await rawPeer()]
   await greet(peer, a)
   await until(() => a.ups.length === 1)
@@ -143,7 +143,7 @@ it('a connection on which no Hello comes does not take the good one to the same 
   expect(a.downs).toEqual([])
 })
 
-it.each(['worker', 'coordinator'] as const)('two that name each other keep their connection: %s', async role => {
+it.each(['worker', 'coordinator'] as const)('mutually configured peers keep their connection: %s', async role => {
   const pass = stoppedTime()
   const [named, { dataDir, id }] = [await linkTo(), await folderOf('a')]
   const a = await startNode({ role, peers: [addressOf(named, id)] })
@@ -155,8 +155,8 @@ it.each(['worker', 'coordinator'] as const)('two that name each other keep their
   expect([a.downs, b.downs]).toEqual([[], []])
 })
 
-// somebody in between can make it seem to, by cutting a connection in the middle of a frame
-it('a worker does not ban the coordinator that its owner named for breaking the protocol', async () => {
+// An on-path attacker can fake a violation by cutting the connection mid-frame.
+it('a worker does not ban its configured coordinator for protocol violations', async () => {
   const coordinator = await startNode({ role: 'coordinator' })
   let now = 0
   const worker = await startNode({ peers: [coordinator.address], clock: { now: () => now } })

@@ -21,14 +21,14 @@ const at = ({ port }: Link, peer: string): string => `/ip4/127.0.0.1/tcp/${port}
 const isAt = ({ transport }: TestNode, relay: string): boolean =>
   transport.addresses().some(address => address.includes(`/p2p/${relay}/p2p-circuit`))
 
-/** Passes all on to a port; to nothing by default. */
+/** A TCP proxy to `port`, which is closed by default. */
 async function linkTo(port = 1): Promise<Link> {
   const link = await Link.open(port, new Dice(1))
   onTestFinished(async () => await link.close())
   return link
 }
 
-/** Returns what waits for a condition, while nodes look again and again for relays and for what their owners named. */
+/** Returns a wait function that fast-forwards the periodic checks of relays and configured addresses. */
 function fastLooks(): (condition: () => boolean) => Promise<void> {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
@@ -43,7 +43,7 @@ function fastLooks(): (condition: () => boolean) => Promise<void> {
     )
 }
 
-/** A node that listens nowhere, and what has it dial a peer that strangers named. */
+/** A node without listeners, and a function that feeds it a discovered peer. */
 async function hidden(role: 'coordinator' | 'worker', peers: string[]): Promise<[TestNode, (to: string) => void]> {
   const start = vi.spyOn(Dialer.prototype, 'start')
   const node = await startNode({ role, listen: [], peers })
@@ -54,8 +54,8 @@ async function hidden(role: 'coordinator' | 'worker', peers: string[]): Promise<
   return [node, find]
 }
 
-describe('a coordinator gets its place at the relay that its owner named', () => {
-  it('when strangers have taken all places while that was away', async () => {
+describe('a coordinator gets a reservation at its configured relay', () => {
+  it('after untrusted relays took all slots during an outage', async () => {
     const [looked, named] = [fastLooks(), await linkTo()]
     const relay = await startNode({ serveRelay: true })
     const [coordinator, find] = await hidden('coordinator', [at(named, relay.transport.self)])
@@ -66,7 +66,7 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await looked(() => isAt(coordinator, relay.transport.self))
   })
 
-  it('when three strangers say that it can be dialled', async () => {
+  it('when three untrusted peers claim that it is reachable', async () => {
     const [looked, named, relay] = [fastLooks(), await linkTo(), await rawPeer({ serveRelay: true })]
     const coordinator = await startNode({ role: 'coordinator', peers: [at(named, relay.peerId)] })
     const [liars, asked] = [[await rawPeer(), await rawPeer(), await rawPeer()], new Set<RawPeer>()]
@@ -82,7 +82,7 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
     await looked(() => isAt(coordinator, relay.peerId))
   })
 
-  it('when that has come through the relay of a stranger first', async () => {
+  it('when that relay first connected through an untrusted relay', async () => {
     const [looked, named] = [fastLooks(), await linkTo()]
     const [stranger, first] = [await startNode({ serveRelay: true }), await startNode()]
     const { self } = first.transport
@@ -101,8 +101,8 @@ describe('a coordinator gets its place at the relay that its owner named', () =>
   })
 })
 
-// a stranger can have the other one opened, pass it on, and then let nothing through
-it('a relay reaches a node on the connection by which that asked for its place', async () => {
+// An attacker can trigger the other connection, proxy it and then drop its traffic.
+it('a relay reaches a node on the connection that made the reservation', async () => {
   const [relay, far, near] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
   const circuit = `${addressOf(relay)}/p2p-circuit`
   await far.node.services.own.listen(circuit)
@@ -116,7 +116,7 @@ it('a relay reaches a node on the connection by which that asked for its place',
   await near.node.dial(multiaddr(`${circuit}/p2p/${far.peerId}`))
 })
 
-it('a worker goes back to the relay in the address that its owner named', async () => {
+it('a worker returns to the configured address of a relay', async () => {
   const looked = fastLooks()
   const { relay, far } = await behindRelay()
   const [named, between] = [await linkTo(), await linkTo(portOf(addressOf(relay)))]
@@ -129,8 +129,8 @@ it('a worker goes back to the relay in the address that its owner named', async 
   await until(() => far.node.getConnections().length === 2)
 })
 
-describe('strangers that a node dials through a relay', () => {
-  it('leave it room there for its own place, and for what its owner named', async () => {
+describe('relayed dials to untrusted peers', () => {
+  it('leave capacity for the reservation and for configured peers', async () => {
     const { relay, address } = await behindRelay()
     const [{ node }, circuit] = [await rawPeer(), `${addressOf(relay)}/p2p-circuit`]
     const strangers = await Promise.all(Array.from({ length: 9 }, async () => await rawPeer()))
@@ -145,7 +145,7 @@ describe('strangers that a node dials through a relay', () => {
     await vi.waitFor(async () => await Promise.all(strangers.slice(-4).map(dial)), 5000)
   })
 
-  it('leave it questions that the relay answers', () => {
+  it('do not exhaust the request rate limit of the relay', () => {
     const [policy, relay] = [new DialPolicy(false), new HostRates(LIMITS.relayRequestRate).of('11.22.33.1', 0)]
     const address = multiaddr(
       '/ip4/11.22.33.44/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit'

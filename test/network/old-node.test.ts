@@ -4,7 +4,7 @@ import { createNetworkKey } from '../../src/network/network-key.ts'
 import { numberHashesAreKnown } from '../../src/util/number-hashes.ts'
 import { startNode, tempDir } from './support/nodes.ts'
 
-/** Calls `start` as if numbers were their own hashes: those with the same low bits take long to add to a set. */
+/** Calls `start` as if numeric strings hashed to their value, so that those with equal low bits collide in a Set. */
 function underOldNode<T>(start: () => T, node = '20.19.0'): T {
   let now = 0
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
@@ -25,7 +25,7 @@ function underOldNode<T>(start: () => T, node = '20.19.0'): T {
   }
 }
 
-it('under a Node that strangers can stop with texts of digits, a node starts only in a private network', async () => {
+it('starts only in a private network on a Node.js that is vulnerable to hash flooding', async () => {
   const dataDir = await tempDir()
   const networkKey = join(dataDir, 'network.key')
   await createNetworkKey(networkKey)

@@ -34,7 +34,7 @@ function coordinator() {
   return { connect, listening, policy, hostOf: (connection: object) => hostOf(connection as never) }
 }
 
-it('strangers come through relays only until somebody has dialled from the internet', () => {
+it('accepts relayed untrusted peers only until the first inbound public connection', () => {
   const { connect } = coordinator()
   const before = connect(RELAYED)
   connect(DIRECT, 'outbound')
@@ -46,14 +46,14 @@ it('strangers come through relays only until somebody has dialled from the inter
   expect([before, ...later].map(({ status }) => status)).toEqual(['aborted', 'aborted', 'aborted', 'open'])
 })
 
-it('they do again when the coordinator has moved', () => {
+it('accepts relayed peers again after the coordinator changes address', () => {
   const { connect, listening } = coordinator()
   connect(DIRECT).status = 'closed'
   listening[0] = '/ip4/192.168.1.2/tcp/4600'
   expect(connect(RELAYED).status).toBe('open')
 })
 
-it('a stranger that the coordinator has dialled is no second host beside its other keys', () => {
+it('does not count a dialled untrusted peer as a separate host', () => {
   const { connect, hostOf } = coordinator()
   const dialled = connect(DIRECT, 'outbound')
   const others = [connect(RELAYED), connect(DIRECT, 'outbound', 'own'), connect('/ip4/10.0.0.3/tcp/1')]
@@ -62,11 +62,11 @@ it('a stranger that the coordinator has dialled is no second host beside its oth
   expect(dialled.status).toBe('aborted')
 })
 
-it('nor by IPv6, where the coordinator listens on IPv4 alone', () => {
+it('does not count an IPv6 peer as a separate host when listening on IPv4 only', () => {
   const { connect, hostOf, listening, policy } = coordinator()
   const other = '/ip6/2a00:1:2:3::4/tcp/1'
   const isDialled = (address: string): boolean => policy.takeDial(multiaddr(address), performance.now())
-  // behind a router it may need a relay there
+  // Behind NAT, the coordinator may need an IPv6 relay.
   expect(isDialled(other)).toBe(true)
   const late = connect(other, 'outbound')
   connect(DIRECT)
@@ -76,7 +76,7 @@ it('nor by IPv6, where the coordinator listens on IPv4 alone', () => {
   expect([isDialled(other), hostOf(connect(other, 'outbound'))]).toEqual([true, '2a00:1:2::/48'])
 })
 
-it('a worker that was dialled by a name counts as the host that has answered', () => {
+it('attributes a worker dialled by DNS name to the resolved host', () => {
   const { connect, hostOf } = coordinator()
   const byName = (peer: string, remoteAddress?: string): string | undefined =>
     hostOf({
@@ -89,7 +89,7 @@ it('a worker that was dialled by a name counts as the host that has answered', (
   expect(byName('stranger', '11.22.33.66')).toBe('relayed')
 })
 
-it('a name is dialled only for the owner, and its connection says which address has answered', async () => {
+it('dials DNS names only when configured and exposes the resolved address', async () => {
   const address = String((await rawPeer()).node.getMultiaddrs()[0])
   const name = multiaddr(address.replace('/ip4/127.0.0.1', '/dns4/localhost'))
   const policy = new DialPolicy(false)

@@ -14,7 +14,7 @@ const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
 
 const STRANGERS = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
 
-/** The peers that stay connected when a node has dialled these, one after the other. */
+/** The peers that remain connected after a node dials these in order. */
 function keptOf(
   peers: readonly string[],
   addressOf: (peer: string) => string,
@@ -44,7 +44,7 @@ function keptOf(
   return open.filter(({ status }) => status === 'open').map(({ remotePeer }) => remotePeer)
 }
 
-it('a node that strangers lead to many peers keeps the latest, and those that it needs', () => {
+it('keeps the required and the most recent outbound connections', () => {
   const needed = ['named', 'known', RELAY, 'wanted']
   const kept = keptOf(
     [...needed, ...STRANGERS],
@@ -54,7 +54,7 @@ it('a node that strangers lead to many peers keeps the latest, and those that it
   expect(kept).toEqual([...needed, ...STRANGERS.slice(-64)])
 })
 
-it('a node that finds hundreds of coordinators on one host stays with the first few, and with those of others', () => {
+it('caps outbound connections to discovered coordinators per host', () => {
   const kept = keptOf(
     [...STRANGERS, 'named', 'known', 'other'],
     peer => `/ip4/192.88.98.${peer === 'other' ? 2 : 1}/tcp/1`,
@@ -63,15 +63,15 @@ it('a node that finds hundreds of coordinators on one host stays with the first 
   expect(kept).toEqual([...STRANGERS.slice(0, 16), 'named', 'known', 'other'])
 })
 
-// it could lead to a coordinator that is connected, and the newer connection would take the place of the good one
-it('a node dials no relay whose address does not say who it is', async () => {
+// The address could lead to a connected coordinator, and the new connection would replace the good one.
+it('does not dial a relay address without a peer id', async () => {
   const [{ node }, other] = [await rawPeer(), await rawPeer()]
   const place = String(other.node.getMultiaddrs()[0]).replace(/\/p2p\/\w+$/, '')
   await expect(node.dial(multiaddr(`${place}/p2p-circuit/p2p/${RELAY}`))).rejects.toThrow()
   expect(node.getConnections().length).toBe(0)
 })
 
-// the same: libp2p does not see that such an id leads to a peer that is connected
+// Likewise, libp2p does not notice that such an id aliases a connected peer.
 describe.each([
   ['peer', ''],
   ['relay', `/p2p-circuit/p2p/${RELAY}`]
@@ -88,19 +88,19 @@ describe.each([
   })
 })
 
-it('a node does not dial a peer again that it has through a relay, wherever strangers say that it is', async () => {
+it('does not redial a relayed peer at addresses from untrusted peers', async () => {
   const [{ far, address }, { node }] = [await behindRelay(), await rawPeer()]
   const connection = await node.dial(multiaddr(address))
   await node.peerStore.merge(far.node.peerId, { multiaddrs: far.node.getMultiaddrs() })
-  // as the DHT does
+  // Dial by id, as the DHT does.
   expect((await node.dial(far.node.peerId)).id).toBe(connection.id)
   await node.services.ping.ping(far.node.peerId)
-  // nor as the relay of another
+  // Dial it as another peer's relay.
   await node.dial(multiaddr(`${String(far.node.getMultiaddrs()[0])}/p2p-circuit/p2p/${RELAY}`)).catch(() => undefined)
   expect(node.getConnections(far.node.peerId).length).toBe(1)
 })
 
-it('a node counts its dials through a relay, but for those that its owner named', async () => {
+it('rate-limits relayed dials except to configured peers', async () => {
   const policy = new DialPolicy(true)
   const [{ node }, relay] = [await rawPeer({ policy }), await rawPeer({ serveRelay: true })]
   await relay.node.dial(node.getMultiaddrs())
@@ -108,12 +108,12 @@ it('a node counts its dials through a relay, but for those that its owner named'
   const takeDial = vi.spyOn(policy, 'takeDial').mockReturnValue(false)
   const address = multiaddr(`/ip4/192.0.2.1/tcp/1/p2p/${relay.peerId}/p2p-circuit/p2p/${RELAY}`)
   await expect(node.dial(address)).rejects.toThrow('too often')
-  // where the relay is, not where a stranger says
+  // The relay's real address is charged, not the advertised one.
   expect(String(takeDial.mock.lastCall?.[0])).toMatch(/^\/ip4\/127\.0\.0\.1\/.*p2p-circuit/)
   await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow('NO_RESERVATION')
 })
 
-it('no part of a node floods a host with dials, but what its owner named is always dialled', async () => {
+it('rate-limits dials per host except to configured peers', async () => {
   let dials = 0
   const victim = createServer(socket => {
     dials++
@@ -122,7 +122,7 @@ it('no part of a node floods a host with dials, but what its owner named is alwa
   await once(victim, 'listening')
   onTestFinished(() => void victim.close())
   const address = multiaddr(`/ip4/127.0.0.1/tcp/${(victim.address() as AddressInfo).port}`)
-  // this machine stands for a public host
+  // Loopback stands in for a public host.
   const policy = Object.assign(new DialPolicy(false), { mayDial: () => true })
   const { node } = await rawPeer({ policy })
   const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
@@ -130,7 +130,7 @@ it('no part of a node floods a host with dials, but what its owner named is alwa
   for (let i = 0; i < 70; i++) await expect(node.dial(address)).rejects.toThrow()
   expect(dials).toBe(64)
   policy.allow(address)
-  // strangers can name it too, with any id: its node would soon refuse all dials of this host
+  // An attacker can advertise the same address with any id, to get this host rate-limited there.
   await expect(node.dial(address.encapsulate(`/p2p/${RELAY}`))).rejects.toThrow()
   expect(dials).toBe(64)
   await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow()

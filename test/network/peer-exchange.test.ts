@@ -26,8 +26,8 @@ async function signedRecord(
   return Buffer.from((await RecordEnvelope.seal(record, await by)).marshal())
 }
 
-describe('peers', () => {
-  it('tell a worker of the coordinators they know, which it then dials itself', async () => {
+describe('peer exchange', () => {
+  it('lets a worker discover and dial other coordinators', async () => {
     const first = await startNode({ role: 'coordinator' })
     const second = await startNode({ role: 'coordinator', dht: true, peers: [first.address] })
     await vi.waitFor(() => {
@@ -39,7 +39,7 @@ describe('peers', () => {
     }, SOON)
   })
 
-  it('tell nobody of a coordinator that keeps out of the directory', async () => {
+  it('omits a coordinator that opted out of the DHT', async () => {
     const [teller, listed, unlisted] = [await rawPeer(), await rawPeer({ dht: true }), await rawPeer()]
     let heard = 0
     teller.node.addEventListener('peer:identify', () => heard++)
@@ -58,7 +58,7 @@ describe('peers', () => {
     expect(found.map(({ id }) => id.toString())).toEqual([listed.peerId])
   })
 
-  it('are told once in a while, not as often as they like', async () => {
+  it('rate-limits requests', async () => {
     const node = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const connection = await peer.node.dial(multiaddr(node.address))
@@ -67,7 +67,7 @@ describe('peers', () => {
     await expect(listOf()).rejects.toThrow()
   })
 
-  it('are told without the records of all coordinators being read again, until one of those changes', async () => {
+  it('caches coordinator records until one changes', async () => {
     const [a, coordinator] = [await rawPeer({ dht: true }), await rawPeer({ dht: true })]
     let heard = 0
     a.node.addEventListener(
@@ -91,13 +91,13 @@ describe('peers', () => {
       return found.flatMap(({ multiaddrs }) => multiaddrs.map(String))
     }
     for (let i = 0; i < 8; i++) expect(await askAsNewcomer()).toHaveLength(1)
-    // both tell each other of their start as well
+    // The identify pushes at startup also read the record.
     expect(get.mock.calls.filter(([peer]) => peer.equals(coordinator.peerId)).length).toBeLessThan(8)
     await coordinator.node.services.own.listen('/ip4/127.0.0.2/tcp/0')
     await vi.waitFor(async () => expect(await askAsNewcomer()).toHaveLength(2), { ...SOON, interval: 500 })
   })
 
-  it('are believed only what the one told of has signed', async () => {
+  it('accepts only records signed by their subject', async () => {
     const [honest, liar] = [generateKeyPair('Ed25519'), generateKeyPair('Ed25519')]
     const good = await signedRecord(honest)
     const forged = await signedRecord(honest, liar)
@@ -108,7 +108,7 @@ describe('peers', () => {
     expect(found.map(({ id }) => id.toString())).toEqual([peerIdFromPrivateKey(await honest).toString()])
   })
 
-  it('cannot name addresses of the machine or the network of who asks them', async () => {
+  it('drops loopback and private addresses', async () => {
     const [asker, liar] = [await rawPeer(), await rawPeer()]
     const records = await Promise.all([
       signedRecord(undefined, undefined, ['/ip4/127.0.0.1/tcp/22', '/ip4/192.168.1.1/tcp/80']),
@@ -138,7 +138,7 @@ describe('peers', () => {
   it.each([
     ['outbound', 1],
     ['inbound', 0]
-  ])('name neighbours at a private address only when they were dialled there: %s', async (direction, count) => {
+  ])('accepts private addresses only from a peer dialled at one: %s', async (direction, count) => {
     const [asker, teller, onFound] = [await rawPeer(), await rawPeer(), vi.fn()]
     const records = [(await signedRecord(undefined, undefined, ['/ip4/172.17.0.9/tcp/22'])).toString('base64')]
     const log = createLogger('silent')
@@ -150,7 +150,7 @@ describe('peers', () => {
     expect(onFound).toHaveBeenCalledTimes(count)
   })
 
-  it('leaves no stream behind when the answer is too long', async () => {
+  it('leaks no stream on an oversized response', async () => {
     const [asker, liar] = [await rawPeer(), await rawPeer()]
     await liar.node.handle(PEERS.name, async stream => {
       await new StreamReader(stream).readMessage(16)
@@ -170,8 +170,8 @@ describe('peers', () => {
   })
 })
 
-// a list with thousands of addresses takes a third of a second, and can name the next key to be asked
-it('the keys of one host are asked for few lists, and those of others all the same', async () => {
+// A list of thousands of addresses takes a third of a second to parse and can name the next peer to query.
+it('limits outgoing peer exchange requests per host', async () => {
   const [{ node }, teller] = [await rawPeer(), await rawPeer()]
   const log = createLogger('silent')
   let lists = 0

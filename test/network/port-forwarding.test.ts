@@ -15,7 +15,7 @@ const DESCRIPTION = `<?xml version="1.0"?><root><device><serviceList>
 <service><serviceType>${SERVICE}</serviceType><controlURL>/control?a&amp;b</controlURL></service>
 </serviceList></device></root>`
 
-/** A node that listens on port 4600, and whatever answers its questions. */
+/** Starts forwarding port 4600 against a fake UPnP router. */
 async function begin(
   answer: (request: IncomingMessage, response: ServerResponse) => unknown
 ): Promise<{ readonly forwarding: PortForwarding; readonly said: { about: object; text: string }[] }> {
@@ -46,15 +46,15 @@ async function begin(
   return { forwarding, said }
 }
 
-describe('a router', () => {
-  it('is asked to forward the port of a node, and told when the node stops', async () => {
+describe('UPnP port forwarding', () => {
+  it('adds a mapping on start and deletes it on stop', async () => {
     const asked: string[] = []
     const { forwarding, said } = await begin(async (request, response) => {
       if (request.url === '/root.xml') return response.end(DESCRIPTION)
       const body = await text(request)
       const fields = [...body.matchAll(/<New(\w+)>([^<]*)/g)].map(([, name, value]) => `${name}=${value}`)
       asked.push(`${request.url} ${String(request.headers['soapaction'])} ${fields.join(' ')}`)
-      // as one that forwards ports without end only
+      // Simulate a router that supports only permanent leases.
       if (!body.includes('Duration>3600')) return response.end('<s:Envelope/>')
       return response.writeHead(500).end('<s:Fault><errorCode>725</errorCode></s:Fault>')
     })
@@ -93,7 +93,7 @@ describe('a router', () => {
       'forwards no ports',
       (response: ServerResponse) => response.end(DESCRIPTION.replace('/control?', 'http://192.0.2.1/control?'))
     ]
-  ])('%s is left alone', async (_, why, answer) => {
+  ])('gives up on a router %s', async (_, why, answer) => {
     const { said } = await begin((_request, response) => answer(response))
     await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
     expect(said[0]?.about).toMatchObject({ why: expect.stringContaining(why) as string })
@@ -102,10 +102,10 @@ describe('a router', () => {
   it.each<[string, (response: ServerResponse) => unknown]>([
     ['does not end', response => response.write('<root>')],
     ['is only announced', response => response.writeProcessing()]
-  ])('is given up when its answer %s, also after garbage was collected', async (_, answer) => {
+  ])('times out when the response %s, even after garbage collection', async (_, answer) => {
     const { said } = await begin((_request, response) => {
       answer(response)
-      // else a node that waits for the rest would never stop
+      // Otherwise a node that is still waiting would never stop.
       onTestFinished(() => void response.destroy())
     })
     const collect = setInterval(collectGarbage, 1000)
@@ -113,7 +113,7 @@ describe('a router', () => {
     await vi.waitFor(() => expect(said).toHaveLength(1), 15_000)
   })
 
-  it('keeps no connection open by a refusal without an end', async () => {
+  it('closes the connection on an endless error response', async () => {
     const open = new Set<ServerResponse>()
     const { said } = await begin((_request, response) => {
       open.add(response.on('close', () => open.delete(response)))

@@ -22,7 +22,7 @@ async function newKey(): Promise<string> {
 }
 
 describe('a private network', () => {
-  it('joins the nodes with its key, through a relay too, and tells them whether they can be dialled', async () => {
+  it('supports connections, relays and dial-back between nodes with its key', async () => {
     const networkKey = await newKey()
     const relay = await startNode({ networkKey, serveRelay: true })
     const coordinator = await startNode({ networkKey, role: 'coordinator', listen: [], peers: [relay.address] })
@@ -42,7 +42,7 @@ describe('a private network', () => {
     }, SOON)
   })
 
-  it('tells one with another key, and one with none, what may be wrong', async () => {
+  it('explains a wrong or missing key', async () => {
     const inside = await startNode({ networkKey: await newKey(), role: 'coordinator' })
     const wrong = await startNode({ networkKey: await newKey(), peers: [inside.address] })
     const none = await startNode({ peers: [inside.address] })
@@ -58,7 +58,7 @@ describe('a private network', () => {
     expect(inside.ups).toEqual([])
   })
 
-  it('does not talk to a stranger who repeats what a node has said to them', async () => {
+  it('rejects a replayed handshake', async () => {
     const networkKey = await newKey()
     const heard: Buffer[] = []
     const stranger = createServer(socket => {
@@ -68,7 +68,7 @@ describe('a private network', () => {
     await once(stranger.listen(0, '127.0.0.1'), 'listening')
     const { port } = stranger.address() as AddressInfo
     await startNode({ networkKey, peers: [`/ip4/127.0.0.1/tcp/${port}`] })
-    // what is random, and then the first words under the key
+    // Wait for the nonce and the first encrypted bytes.
     await until(() => Buffer.concat(heard).length > NONCE_BYTES)
     stranger.close()
     const inside = await startNode({ networkKey, role: 'coordinator' })
@@ -80,8 +80,8 @@ describe('a private network', () => {
     expect(answered).toBeLessThanOrEqual(NONCE_BYTES)
   })
 
-  // one in 256 begins as a length without end, which libp2p would read byte by byte while nothing else runs
-  it('lets libp2p read nothing of a stranger', async () => {
+  // One in 256 random inputs starts an endless varint, which libp2p would parse byte by byte, blocking the event loop.
+  it('passes no unauthenticated bytes to libp2p', async () => {
     const [stranger, inside] = multiaddrConnectionPair({ delay: 0 })
     stranger.send(randomBytes(1000))
     const protector = encryption(protectorOf(randomBytes(32))).connectionProtector?.({} as never)
@@ -90,7 +90,7 @@ describe('a private network', () => {
     expect(opened?.readBufferLength).toBe(0)
   })
 
-  it('does not take its own words for an answer', async () => {
+  it('rejects a reflected handshake', async () => {
     let heard = 0
     const closed = Promise.withResolvers<unknown>()
     const mirror = createServer(socket => {
@@ -105,7 +105,7 @@ describe('a private network', () => {
     expect(heard).toBeLessThanOrEqual(NONCE_BYTES + OPENING_BYTES)
   })
 
-  it('is not blamed where another node answers at the address of the one that was named', async () => {
+  it('is not blamed for a peer id mismatch', async () => {
     const [named, other] = [await startNode({ role: 'coordinator' }), await startNode({ role: 'coordinator' })]
     const node = await startNode({ peers: [other.address.replace(other.transport.self, named.transport.self)] })
     const why = await vi.waitFor(
@@ -116,7 +116,7 @@ describe('a private network', () => {
     expect(why).not.toContain('private network')
   })
 
-  it('has a key that only its owner can read, that is never overwritten, and that is in no log', async () => {
+  it('keeps its key file private, and never overwrites or logs it', async () => {
     const file = await newKey()
     expect((await stat(file)).mode & 0o777).toBe(0o600)
     await expect(createNetworkKey(file)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
@@ -138,7 +138,7 @@ describe('a private network', () => {
     await expect(startNode({ networkKey: `${file}.missing` })).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })
 
-  it.runIf(process.getuid?.() === 0)('takes no key that another user has put into a shared folder', async () => {
+  it.runIf(process.getuid?.() === 0)('rejects a key that another user planted in a shared directory', async () => {
     const file = await newKey()
     await Promise.all([chown(file, 4711, 4711), chmod(dirname(file), 0o1777)])
     await expect(startNode({ networkKey: file })).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })

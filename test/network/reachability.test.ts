@@ -16,7 +16,7 @@ async function askAt(peer: RawPeer, of: TestNode, addresses: readonly string[]):
 }
 
 describe('dial-back', () => {
-  it('tells both ends of a connection that they can be dialled', async () => {
+  it('confirms that both ends are reachable', async () => {
     const coordinator = await startNode({ role: 'coordinator' })
     const worker = await startNode({ peers: [coordinator.address] })
     for (const node of [worker, coordinator])
@@ -39,7 +39,7 @@ describe('dial-back', () => {
     })
   })
 
-  it('knows without asking that a node that listens nowhere cannot be dialled, and claims nothing about others before it asked', async () => {
+  it('initially reports unknown, or unreachable for a node without listeners', async () => {
     const alone = await startNode()
     expect(alone.transport.reachability()).toEqual({ dialable: 'unknown', addresses: [] })
     const mute = await startNode({ listen: [] })
@@ -51,7 +51,7 @@ describe('dial-back', () => {
     )
   })
 
-  it('says why an address does not work, and no longer tells peers of it', async () => {
+  it('explains a failed address and stops advertising it', async () => {
     const closed = await unusedPort()
     const coordinator = await startNode({ role: 'coordinator' })
     const worker = await startNode({
@@ -86,7 +86,7 @@ describe('dial-back', () => {
     expect(told).not.toContain(`/ip4/127.0.0.1/tcp/${closed}`)
   })
 
-  it('notices that another node answers at an address', async () => {
+  it('detects a different peer at an address', async () => {
     const stranger = await startNode()
     const port = Number(/tcp\/(\d+)/.exec(stranger.address)?.[1])
     const coordinator = await startNode({ role: 'coordinator' })
@@ -94,7 +94,7 @@ describe('dial-back', () => {
     expect(await askAt(await rawPeer(), coordinator, [address])).toEqual([{ address, outcome: 'WRONG_PEER' }])
   })
 
-  it('dials nothing but the IP address a request came from, whatever is claimed', () => {
+  it('dials only the source IP of the request', () => {
     const octet = fc.integer({ min: 0, max: 255 })
     const claim = fc.oneof(
       fc
@@ -114,14 +114,14 @@ describe('dial-back', () => {
     )
   })
 
-  it('tries no port of this machine for a peer that comes from it, by a proxy perhaps', async () => {
+  it('does not probe local ports for a loopback peer, which may be proxied', async () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const address = `/ip4/127.0.0.1/tcp/${await unusedPort()}`
     expect(await askAt(await rawPeer(), node, [address])).toEqual([{ address, outcome: 'NOT_YOURS' }])
   })
 
-  // sixteen long ones take three times what their stream counts
-  it('reads no address of a peer that asks too often', async () => {
+  // Parsing sixteen long addresses costs three times what the stream is charged.
+  it('parses no addresses of a rate-limited peer', async () => {
     const [node, peer] = [await startNode({ profile: 'open' }), await rawPeer()]
     for (let i = 0; i < 4; i++) await askAt(peer, node, [])
     const read = vi.spyOn(registry.getProtocol('ip6') as Required<ProtocolCodec>, 'stringToValue')
@@ -130,7 +130,7 @@ describe('dial-back', () => {
     expect(read).not.toHaveBeenCalledWith('2001:db8::7')
   })
 
-  it('serves others while one asks all the time', () => {
+  it('serves other hosts while one floods it', () => {
     const rate = new DialBackRate(0)
     const admitted = Array.from({ length: 100 }, () => rate.admits('192.0.2.7', 0)).filter(Boolean)
     expect(admitted).toHaveLength(4)
@@ -142,7 +142,7 @@ describe('dial-back', () => {
     expect(rate.admits('192.0.2.29', 1000), 'who was refused has lost nothing').toBe(true)
   })
 
-  it('counts the addresses of one IPv6 network as one host, however they are written', () => {
+  it('counts an IPv6 /64 as one host in any notation', () => {
     const rate = new DialBackRate(0)
     const written = [
       '2001:db8:0:7::1',
@@ -166,11 +166,11 @@ describe('dial-back', () => {
     ).toBe(8)
   })
 
-  it('counts all addresses that users of this machine can come from as one host', () => {
+  it('counts all loopback addresses as one host', () => {
     expect(hostNetwork('127.200.3.4')).toBe(hostNetwork('127.0.0.1'))
   })
 
-  it('believes of one peer one other IP address at most, with a port of its own', async () => {
+  it('accepts at most one new IP per peer, and only with a listening port', async () => {
     const liar = await rawPeer()
     const lies = [
       '/ip4/198.18.0.1/tcp/PORT',
@@ -199,7 +199,7 @@ describe('dial-back', () => {
     ])
   })
 
-  it('tells others of the address at which a peer sees it only until that peer names another', async () => {
+  it('replaces an observed address when the same peer reports another', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
     onTestFinished(() => void vi.useRealTimers())
     const liar = await rawPeer()
@@ -222,7 +222,7 @@ describe('dial-back', () => {
     expect(transport.addresses({ isSure: true })).toEqual([address])
   })
 
-  it('rejects more addresses than a node can have, and peers that ask too often', async () => {
+  it('rejects too many addresses and too frequent requests', async () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const peer = await rawPeer()
     const ports = Array.from({ length: 17 }, (_, i) => `/ip4/127.0.0.1/tcp/${i + 1}`)

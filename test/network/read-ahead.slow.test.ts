@@ -10,7 +10,7 @@ import { rawPeer } from './support/raw-peer.ts'
 
 const MIB = 2 ** 20
 
-/** The traffic of a node once it is above so many bytes, and grows no more. */
+/** The traffic of a node once it has exceeded `leastBytes` and stopped growing. */
 async function trafficAtRest({ transport }: TestNode, leastBytes: number): Promise<number> {
   let came = 0
   await vi.waitFor(
@@ -24,7 +24,7 @@ async function trafficAtRest({ transport }: TestNode, leastBytes: number): Promi
   return came
 }
 
-it('little of each transfer waits in memory for a busy disk when a site has many, and all of them end', async () => {
+it('shrinks read-ahead when a subnet has many transfers, and completes them all', async () => {
   const worker = await startNode()
   const newSender = async () => await startNode({ role: 'coordinator', peers: [worker.address] })
   const [others, last] = [await Promise.all(Array.from({ length: 6 }, newSender)), await newSender()]
@@ -60,7 +60,7 @@ it('little of each transfer waits in memory for a busy disk when a site has many
 it.each([
   ['is thrown away where it is much', 4 * MIB, false],
   ['is stored where it is little', 200 * 1024, true]
-])('what waits for a busy disk when its sender has left %s', async (_, bytes, isStored) => {
+])('read-ahead data of a disconnected sender %s', async (_, bytes, isStored) => {
   const worker = await startNode()
   const sender = await startNode({ role: 'coordinator', peers: [worker.address] })
   await until(() => worker.ups.length === 1)
@@ -86,12 +86,12 @@ it.each([
   expect(await worker.blobs.has(ref.sha256)).toBe(isStored)
 })
 
-it('what comes in the very frame that resets a transfer is thrown away too', async () => {
+it('discards data in the frame that resets a transfer', async () => {
   const RESET = 8
   const [node, stranger] = [await rawPeer(), await rawPeer()]
   await stranger.node.handle(BLOB_PROTOCOL, () => undefined)
   const { stream } = incoming(await node.node.dialProtocol(stranger.node.getMultiaddrs(), BLOB_PROTOCOL), 'site')
-  // as it was granted in calmer times
+  // Simulate a window granted under lower load.
   Object.assign(stream, { recvWindowCapacity: 4 * MIB })
   const send = async (bytes: number, flags = 0): Promise<void> => {
     const head = frameHead(Number(stream.id), bytes, FRAME.data, flags)
@@ -100,19 +100,19 @@ it('what comes in the very frame that resets a transfer is thrown away too', asy
     await until(() => unreadBytes(stream) !== before)
   }
   await send(READ_AHEAD.least)
-  // it waits in the stream, which would else take no more once it is reset
+  // Leave a byte buffered, or the stream would accept no more data after the reset.
   await send(1)
   await send(3 * MIB, RESET)
   expect(unreadBytes(stream)).toBe(0)
 })
 
-it('an honest sender stays within a small share although its last transfer had a large one', async () => {
+it('does not carry a large window over to a transfer with a small share', async () => {
   const { a, b } = await startPair()
   const fetch = async (put: BlobStore['put']): Promise<void> => {
     const ref = await a.blobs.put(randomBytes(8 * MIB))
     await b.transport.fetch(a.transport.self, ref, { ...b.blobs, put }, new AbortController().signal)
   }
-  // a window grows only where it is used up within a few round trips
+  // A window grows only if it is consumed within a few round trips.
   const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
   await fetch(b.blobs.put).finally(() => clock.mockRestore())
   const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)

@@ -13,7 +13,7 @@ import { field } from './support/wire.ts'
 const [PIECES, REQUESTS] = [40, 240]
 
 async function bufferBytes(): Promise<number> {
-  // buffers are freed a moment after they were found to be garbage
+  // Buffers are freed shortly after garbage collection.
   for (let i = 0; i < 3; i++) {
     await setImmediate()
     collectGarbage()
@@ -21,13 +21,13 @@ async function bufferBytes(): Promise<number> {
   return process.memoryUsage().external
 }
 
-it('what was read of a stream does not stay in memory for one byte that is not', async () => {
+it('one unread byte does not pin consumed stream data', async () => {
   const [a, peer] = [await startNode({ role: 'coordinator', profile: 'open', authorize: () => false }), await rawPeer()]
   await greet(peer, a)
   const [connection] = peer.node.getConnections() as [Connection]
   const asked = BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })
   const request = framed(Buffer.concat([asked, ...field(15, new Uint8Array(210))])).subarray()
-  // each piece ends with the first byte of the next request
+  // Each piece ends with the first byte of the next request.
   const piece = Buffer.alloc(REQUESTS * request.length + 1, request).subarray(1)
   const before = await bufferBytes()
   const stream = await connection.newStream(BLOB_PROTOCOL)
@@ -40,14 +40,14 @@ it('what was read of a stream does not stay in memory for one byte that is not',
   expect((await bufferBytes()) - before).toBeLessThan((PIECES * piece.length) / 2)
 })
 
-it.each([17_000, 50_000, 60_000])('a frame of %i bytes keeps little more of its packet in memory', async size => {
+it.each([17_000, 50_000, 60_000])('a frame of %i bytes does not pin a much larger packet', async size => {
   const [a, peer] = [await rawPeer(), await rawPeer()]
   const reading = Promise.withResolvers<StreamReader>()
   await a.node.handle(BLOB_PROTOCOL, stream => reading.resolve(new StreamReader(stream)))
   const { id } = await peer.node.dialProtocol(a.node.getMultiaddrs(), BLOB_PROTOCOL)
   const reader = await reading.promise
   const frame = (stream: number, bytes: number): Buffer[] => [frameHead(stream, bytes), Buffer.alloc(bytes)]
-  // the rest is for a stream that is not there
+  // The rest of the packet is for a nonexistent stream.
   carrier(peer).maConn.send(Buffer.concat([...frame(Number(id), size), ...frame(1001, 65_000 - size)]))
   expect((await reader.readSome(size))?.buffer.byteLength).toBeLessThan(1.2 * size)
 })

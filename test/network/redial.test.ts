@@ -3,10 +3,10 @@ import { Dice } from '../../src/cluster/chaos/dice.ts'
 import { Link } from '../../src/cluster/chaos/proxy.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 
-describe('a connection that is lost again and again', () => {
+describe('redialling', () => {
   /**
-   * Loses the connection so often, each time after it lasted `lastedMs`; returns how long was waited before each
-   * new dial. Dials before the first connection come to nothing `unreachable` times.
+   * Drops the connection `times` times, each after `lastedMs`, and returns the backoff before each redial. The first
+   * `unreachable` dials fail.
    */
   async function waits(lastedMs: number, times: number, unreachable = 0): Promise<readonly number[]> {
     let now = 1_000_000
@@ -36,15 +36,15 @@ describe('a connection that is lost again and again', () => {
     return logged().slice(before)
   }
 
-  it('is opened again at once when it had lasted some seconds, so that a bad line keeps no worker away for long', async () => {
+  it('does not back off after a connection that lasted several seconds', async () => {
     for (const wait of await waits(6000, 8)) expect(wait).toBeLessThanOrEqual(200)
   })
 
-  it('is opened again soon, although the peer could not be reached for a while before', async () => {
+  it('resets the backoff of failed dials on connecting', async () => {
     expect((await waits(10, 1, 4))[0]).toBeLessThanOrEqual(400)
   })
 
-  it('is told of, with a reason, as long as there is none', async () => {
+  it('reports why a peer is unreachable until it connects', async () => {
     const coordinator = await startNode({ role: 'coordinator' })
     const link = await Link.open(1, new Dice(1))
     onTestFinished(async () => {
@@ -65,7 +65,7 @@ describe('a connection that is lost again and again', () => {
     await until(() => worker.transport.unreached().length === 1)
   })
 
-  it('is told of as one of another version when this is why it ended', async () => {
+  it('reports a version mismatch', async () => {
     const coordinator = await startNode({ role: 'coordinator' })
     const worker = await startNode({ peers: [coordinator.address], version: 9 })
     await until(() => worker.transport.unreached().length === 1)
@@ -75,7 +75,7 @@ describe('a connection that is lost again and again', () => {
     })
   })
 
-  it('is opened again later and later when it never lasts', async () => {
+  it('backs off when connections are short-lived', async () => {
     expect((await waits(10, 4)).at(-1)).toBeGreaterThanOrEqual(800)
   })
 })

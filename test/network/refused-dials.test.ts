@@ -18,11 +18,11 @@ import { memoryBlobs } from './support/memory-blobs.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
-it('a host that dials too often is refused before libp2p spends time on it', async () => {
+it('rejects a rate-limited host before the libp2p upgrade', async () => {
   const node = await bareNode()
   await node.start()
   onTestFinished(async () => await node.stop())
-  // no time passes for the rates
+  // Freeze the rate limiter's clock.
   const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => clock.mockRestore())
   const { upgrader } = (node as unknown as { components: { upgrader: Upgrader } }).components
@@ -35,7 +35,7 @@ it('a host that dials too often is refused before libp2p spends time on it', asy
   expect(upgrade).toHaveBeenCalledTimes(10)
 })
 
-it('a host that is over its share cannot have dozens of streams opened with each new connection', async () => {
+it('closes a new connection of a throttled host that opens dozens of streams', async () => {
   const SYN = 1
   const a = await rawPeer()
   const shares = vi.spyOn(HostRates.prototype, 'shareAt').mockReturnValue({ take: () => 60_000, end: () => undefined })
@@ -45,7 +45,7 @@ it('a host that is over its share cannot have dozens of streams opened with each
   const lines: MessageStream[] = []
   factory.createStreamMuxer = line => {
     lines.push(line)
-    // all that it says is written by hand
+    // Mute the muxer: the test writes raw frames.
     return Object.assign(create(line), { send: () => true })
   }
   const stranger = await createLibp2p({ transports: [tcp()], ...encryption(), streamMuxers: [() => factory] })
@@ -56,7 +56,7 @@ it('a host that is over its share cannot have dozens of streams opened with each
   await until(() => a.node.getConnections().length === 0, 3000)
 })
 
-/** From now on new shares have to wait for an hour, as those of a host that has been over its rate for long. */
+/** Makes new shares wait an hour, as for a host far over its rate limit. */
 function makeWait(): void {
   const shares = vi
     .spyOn(HostRates.prototype, 'shareAt')
@@ -64,7 +64,7 @@ function makeWait(): void {
   onTestFinished(() => shares.mockRestore())
 }
 
-it('a connection that ends while it has to wait is not kept for the rest of that time', async () => {
+it('releases a connection that closes while throttled', async () => {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   makeWait()
   await stranger.node.dial(a.node.getMultiaddrs())
@@ -76,7 +76,7 @@ it('a connection that ends while it has to wait is not kept for the rest of that
   await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
 })
 
-it('nor is a stream for content', async () => {
+it('releases a blob stream that closes while throttled', async () => {
   const [{ node }, stranger] = [await rawPeer(), await rawPeer()]
   const connection = await stranger.node.dial(node.getMultiaddrs())
   await until(() => node.getConnections().length === 1)

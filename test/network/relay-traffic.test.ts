@@ -3,7 +3,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { startNode } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
-it('a relay whose traffic is used up connects strangers no more, but those that its owner named', async () => {
+it('relays only for allowlisted peers once the traffic quota is exhausted', async () => {
   const [far, early, late, named] = [await rawPeer(), await rawPeer(), await rawPeer(), await rawPeer()]
   let isUsedUp = false
   const relay = await startNode({

@@ -18,7 +18,7 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 const RELAYED = { timeout: 25_000, interval: 50 }
 
-/** A coordinator that cannot be dialled: it listens nowhere. */
+/** A coordinator without listeners. */
 async function hidden(relay: TestNode): Promise<TestNode> {
   return await startNode({ role: 'coordinator', listen: [], peers: [relay.address] })
 }
@@ -42,7 +42,7 @@ async function askRelay(address: string, { node }: RawPeer, question: Uint8Array
   return stream
 }
 
-/** Has a reservation, accepts every relayed connection, and reads nothing of it. */
+/** A peer with a reservation that accepts every circuit and reads nothing. */
 async function deafPeer(relay: string): Promise<RawPeer> {
   const peer = await rawPeer()
   const [reserve, accepted] = [Uint8Array.of(0x08, 0), Uint8Array.of(0x08, 1, 0x20, 100)]
@@ -63,7 +63,7 @@ async function unreadCircuit(relay: string, from: RawPeer, to: RawPeer): Promise
 }
 
 describe('a relay', () => {
-  it('lets two nodes meet that can both not be dialled, for messages and content', async () => {
+  it('carries messages and blobs between two unreachable nodes', async () => {
     const relay = await startNode({ serveRelay: true })
     const coordinator = await hidden(relay)
     const address = await placeAt(coordinator, relay)
@@ -86,7 +86,7 @@ describe('a relay', () => {
     }, RELAYED)
   })
 
-  it('gives a reservation again after it was away, and the two nodes meet again', async () => {
+  it('restores the reservation and the circuit after a restart', async () => {
     const first = await startNode({ serveRelay: true })
     const coordinator = await hidden(first)
     const address = await placeAt(coordinator, first)
@@ -113,7 +113,7 @@ describe('a relay', () => {
     )
   })
 
-  it('is one of several, so that none alone can keep others from a node', async () => {
+  it('is used alongside others, so that it cannot isolate a node', async () => {
     const relays = [await startNode({ serveRelay: true }), await startNode({ serveRelay: true })] as const
     const coordinator = await startNode({
       role: 'coordinator',
@@ -134,7 +134,7 @@ describe('a relay', () => {
     await placeAt(coordinator, relays[1])
   })
 
-  it('is kept where a peer says falsely that the node can be dialled', async () => {
+  it('is kept when a peer falsely reports the node reachable', async () => {
     const [relay, liar] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const asked: string[] = []
     for (const [{ node }, outcome] of [
@@ -155,7 +155,7 @@ describe('a relay', () => {
     }, RELAYED)
   })
 
-  it('is where it was reached, not where a peer behind it says', async () => {
+  it('is recorded at its real address, not the advertised one', async () => {
     const relay = await startNode({ serveRelay: true })
     const coordinator = await hidden(relay)
     const address = await placeAt(coordinator, relay)
@@ -165,7 +165,7 @@ describe('a relay', () => {
     expect(remoteAddr.toString()).toBe(address)
   })
 
-  it('is found behind many of one host that refuse', async () => {
+  it('is found despite many refusing relays on one host', async () => {
     const [node, good] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     let refusals = 0
     for (const { node: bad } of [await rawPeer(), await rawPeer(), await rawPeer()]) {
@@ -190,7 +190,7 @@ describe('a relay', () => {
     await keeper.stop()
   })
 
-  it('has one end wait while the other does not read', async () => {
+  it('propagates backpressure', async () => {
     const relay = await startNode({ serveRelay: true })
     const stream = await unreadCircuit(relay.address, await rawPeer(), await deafPeer(relay.address))
     const MIB = 2 ** 20
@@ -209,7 +209,7 @@ describe('a relay', () => {
     expect(last - before).toBeLessThan(16 * MIB)
   })
 
-  it('ends connections of the site that takes most when those of all take too much memory', async () => {
+  it('closes circuits of the heaviest subnet when over its memory budget', async () => {
     const relay = await rawPeer({ serveRelay: true })
     const address = String(relay.node.getMultiaddrs()[0])
     const limits = vi.spyOn(LIMITS as { relayMemoryBytes: number }, 'relayMemoryBytes', 'get')
@@ -227,7 +227,7 @@ describe('a relay', () => {
     expect(streams[0]?.status).toBe('open')
   })
 
-  it('gives no reservation to a node that can be dialled, or that did not ask for one', async () => {
+  it('is not reserved by a reachable coordinator or by a worker', async () => {
     const relay = await startNode({ serveRelay: true })
     const coordinator = await startNode({ role: 'coordinator', peers: [relay.address] })
     const worker = await startNode({ listen: [], peers: [relay.address] })
@@ -249,7 +249,7 @@ describe('a relay', () => {
     }
   })
 
-  it('is not looked for each time that a peer says it is one', async () => {
+  it('is not searched for on every identify event', async () => {
     const getConnections = vi.fn(() => [])
     const node = Object.assign(new EventTarget(), { getConnections })
     const relays = { held: () => [], closeListeners: () => Promise.resolve() }
@@ -265,7 +265,7 @@ describe('a relay', () => {
     expect(getConnections.mock.calls.length).toBeLessThan(10)
   })
 
-  it('keeps places for others when many keys of one host ask', async () => {
+  it('limits reservations per host', async () => {
     const { node } = await rawPeer({ serveRelay: true })
     const { reservationStore } = node.services['relay'] as {
       readonly reservationStore: { readonly reserve: (peer: PeerId, address: Multiaddr) => { readonly status: string } }
@@ -281,7 +281,7 @@ describe('a relay', () => {
     for (let host = 1; host <= 20; host++) expect(await ask(`11.22.35.${host}`)).toBe('OK')
   })
 
-  it('does not let the peers of one host take all connections that a node accepts', async () => {
+  it('rate-limits requests per host', async () => {
     const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const connection = await peer.node.dial(relay.node.getMultiaddrs())
     await vi.waitFor(() => {

@@ -19,7 +19,7 @@ import { rawPeer } from './support/raw-peer.ts'
 const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
 
 describe('bans', () => {
-  it('needs three offences close together, and ends', () => {
+  it('start after three offences in a short window, and expire', () => {
     let now = 0
     const bans = new Bans({ now: () => now })
     expect([bans.countOffence('p'), bans.countOffence('p'), bans.isBanned('p')]).toEqual([false, false, false])
@@ -35,7 +35,7 @@ describe('bans', () => {
     expect(bans.isBanned('p')).toBe(false)
   })
 
-  it('remembers a bounded number of peers', () => {
+  it('track a bounded number of peers', () => {
     const bans = new Bans({ now: () => 0 })
     for (let time = 0; time < 3; time++) bans.countOffence('first')
     expect(bans.isBanned('first')).toBe(true)
@@ -45,7 +45,7 @@ describe('bans', () => {
 })
 
 describe('token bucket', () => {
-  it('lets a burst pass and then asks to wait by the rate', () => {
+  it('allows a burst, then returns delays according to the rate', () => {
     const bucket = new TokenBucket(100, 50, 0)
     expect([bucket.take(50, 0), bucket.take(10, 0), bucket.take(10, 100), bucket.take(1, 1000)]).toEqual([
       0, 100, 100, 0
@@ -53,22 +53,22 @@ describe('token bucket', () => {
   })
 })
 
-describe('the rate of a host', () => {
-  it('holds for all its addresses together', () => {
+describe('the per-host rate limit', () => {
+  it('is shared by all addresses of an IPv6 /64', () => {
     const rates = new HostRates({ perSecond: 10, atOnce: 10 })
     const admits = (ip: string): boolean => rates.of(hostAt(multiaddr(`/ip6/${ip}/tcp/4001`)), 0).tryTake(0)
     expect(Array.from({ length: 100 }, (_, i) => admits(`2001:db8::${i + 1}`)).filter(Boolean)).toHaveLength(10)
     expect(admits('2001:db8:0:1::1')).toBe(true)
   })
 
-  it('holds four times for all networks of a site together', () => {
+  it('is four times as high for a whole /48', () => {
     const rates = new HostRates({ perSecond: 10, atOnce: 10 })
     const admits = (ip: string): boolean => rates.of(hostAt(multiaddr(`/ip6/${ip}/tcp/4001`)), 0).tryTake(0)
     expect(Array.from({ length: 100 }, (_, i) => admits(`2001:db8:0:${i}::1`)).filter(Boolean)).toHaveLength(40)
     expect(admits('2001:db8:1::1')).toBe(true)
   })
 
-  it('is that of its relay for those who come through one: a single relay keeps none away from the others', () => {
+  it('applies per relay to relayed peers', () => {
     const rates = new HostRates({ perSecond: 10, atOnce: 10 })
     const admits = (relay: string): boolean =>
       rates.of(hostAt(multiaddr(`/ip4/${relay}/tcp/4001/p2p/${RELAY}/p2p-circuit`)), 0).tryTake(0)
@@ -76,7 +76,7 @@ describe('the rate of a host', () => {
     expect(admits('192.0.2.2')).toBe(true)
   })
 
-  it('is used up by the connections that take most of it, and the others do not wait', () => {
+  it('delays heavy connections but not light ones', () => {
     const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
     const connect = (port: number): Share => rates.shareAt(multiaddr(`/ip4/192.0.2.7/tcp/${port}`))
     const [heavy, light] = [connect(1), connect(2)]
@@ -87,17 +87,17 @@ describe('the rate of a host', () => {
       expect.closeTo(1000, -2),
       0
     ])
-    // it gains nothing by coming again
+    // Reconnecting does not reset the debt.
     heavy.end()
     expect(connect(3).take(1, now)).toBeGreaterThan(900)
   })
 
-  it('does not grow with its connections, of which it can have hundreds', () => {
+  it('does not grow with the number of connections', () => {
     const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
     const shares = Array.from({ length: 128 }, (_, port) => rates.shareAt(multiaddr(`/ip4/192.0.2.7/tcp/${port}`)))
     const now = performance.now()
     rates.of('192.0.2.7', now).take(32_000, now)
-    // four times the rate together
+    // Together, four times the rate.
     expect(shares.map(share => share.take(100, now))).toEqual(shares.map(() => expect.closeTo(3000, -2) as number))
     for (const share of shares.slice(1)) share.end()
     expect(shares[0]?.take(100, now)).toBeCloseTo(4000, -2)
@@ -105,8 +105,8 @@ describe('the rate of a host', () => {
 })
 
 /**
- * Peers dial a node from these addresses, one after the other. Returns those that keep their places.
- * @param earlier so many are there already: the node had dealings with them when they came
+ * Connects peers from these addresses in order and returns those that keep their slots.
+ * @param earlier how many are already connected, having been admitted as known peers
  */
 async function placed(addresses: readonly Multiaddr[], areKnown = false, earlier = 0): Promise<Multiaddr[]> {
   const open: { readonly remoteAddr: Multiaddr; status: string; readonly remotePeer: PeerId }[] = []
@@ -134,17 +134,17 @@ async function placed(addresses: readonly Multiaddr[], areKnown = false, earlier
   return open.filter(({ status }) => status === 'open').map(({ remoteAddr }) => remoteAddr)
 }
 
-describe('a site on IPv6', () => {
+describe('address grouping', () => {
   const networks = Array.from({ length: 100 }, (_, i) => multiaddr(`/ip6/2a00:1:2:${i}::1/tcp/4001`))
 
-  it('counts as one when strangers are told apart', () => {
+  it('counts an IPv6 /48 as one network', () => {
     expect(new Set(networks.map(publicNetwork)).size).toBe(1)
     expect(publicNetwork(multiaddr('/ip6/2a00:1:3::1/tcp/4001'))).not.toBe(
       publicNetwork(multiaddr(String(networks[0])))
     )
   })
 
-  it('is named as shared by many where its address is that of a relay, or one from inside', () => {
+  it('marks relayed and private addresses as shared', () => {
     const relay = '/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit'
     const [direct, relayed, inside] = ['/ip4/8.8.8.8/tcp/1', `/ip4/8.8.8.8/tcp/1${relay}`, '/ip4/10.0.0.1/tcp/1'].map(
       address => sharedAddress(multiaddr(address))
@@ -152,19 +152,19 @@ describe('a site on IPv6', () => {
     expect([direct, relayed, inside]).toEqual([undefined, 'shared 8.8.8.8', 'shared 10.0.0.1'])
   })
 
-  it('is shared too where the owner named a relay, or a coordinator, by the name of its host', () => {
+  it('marks DNS addresses as shared', () => {
     const relay = '/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit'
     for (const address of ['/dns4/Example.org/tcp/1', `/dns/example.org/tcp/1${relay}`])
       expect(sharedAddress(multiaddr(address))).toBe('shared example.org')
   })
 
-  it('leaves places for the strangers of others', async () => {
+  it('caps the connections of one IPv6 /48', async () => {
     expect(await placed(networks)).toHaveLength(64)
   })
 })
 
-describe('a host with many keys that a node has dealings with', () => {
-  it('leaves places for others', async () => {
+describe('a host with many known peers', () => {
+  it('leaves slots for others', async () => {
     const host = multiaddr('/ip4/192.88.98.1/tcp/4001')
     expect(
       await placed(
@@ -174,15 +174,15 @@ describe('a host with many keys that a node has dealings with', () => {
     ).toHaveLength(128 + 16)
   })
 
-  it('leaves places for others also when the node has none with them any more', async () => {
+  it('leaves slots for others after its peers lose their status', async () => {
     const hosts = [1, 2, 3].flatMap(i => Array<Multiaddr>(128).fill(multiaddr(`/ip4/192.88.98.${i}/tcp/4001`)))
     const newcomer = multiaddr('/ip4/192.88.97.1/tcp/4001')
     expect(await placed([...hosts, newcomer], false, hosts.length)).toContain(newcomer)
   })
 })
 
-describe('twenty hosts with many keys', () => {
-  it('leave places for others', async () => {
+describe('a Sybil attack from twenty hosts', () => {
+  it('leaves slots for others', async () => {
     const hosts = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip4/192.88.98.${i}/tcp/4001`))
     const others = Array.from({ length: 50 }, (_, i) => multiaddr(`/ip4/192.88.97.${i}/tcp/4001`))
     const kept = await placed([...Array.from({ length: 16 }, () => hosts).flat(), ...others])
@@ -191,8 +191,8 @@ describe('twenty hosts with many keys', () => {
   })
 })
 
-describe('a peer that comes', () => {
-  it('has a node look at its address, not again at those of all others', async () => {
+describe('a new connection', () => {
+  it('does not reparse the addresses of existing connections', async () => {
     let looks = 0
     const addresses = Array.from({ length: 60 }, (_, i) => {
       const address = multiaddr(`/ip4/192.88.98.${i}/tcp/4001`)
@@ -207,8 +207,8 @@ describe('a peer that comes', () => {
   })
 })
 
-describe('a relay that sends many strangers', () => {
-  it('leaves places for those who come through others', async () => {
+describe('a relay with many untrusted peers', () => {
+  it('leaves slots for peers of other relays', async () => {
     const [hostile, other] = ['192.0.2.1', '192.0.2.2'].map(ip =>
       multiaddr(`/ip4/${ip}/tcp/4001/p2p/${RELAY}/p2p-circuit`)
     ) as [Multiaddr, Multiaddr]
@@ -218,7 +218,7 @@ describe('a relay that sends many strangers', () => {
 })
 
 describe('dialer', () => {
-  it('dials a discovered peer, and forgets it when it is of no use', async () => {
+  it('dials a discovered peer and can forget it', async () => {
     const a = await startNode()
     const { node } = await rawPeer()
     const dialer = new Dialer({
@@ -235,7 +235,7 @@ describe('dialer', () => {
     dialer.stop()
   })
 
-  it('reaches a peer where its owner says it is, whatever strangers say', async () => {
+  it('reaches a configured address despite bogus discovered ones', async () => {
     const a = await startNode()
     const { node } = await rawPeer()
     const silent = createServer().listen(0)
@@ -253,7 +253,7 @@ describe('dialer', () => {
     await until(() => node.getConnections().length === 1, 4000)
   })
 
-  it('reaches it too while a stranger says that it is its relay, at a silent address', async () => {
+  it('reaches a configured peer that is also advertised as a relay at an unresponsive address', async () => {
     const a = await startNode()
     const { node } = await rawPeer()
     const silent = createServer().listen(0, '127.0.0.1')
@@ -270,28 +270,33 @@ describe('dialer', () => {
     await until(() => node.getConnections().length === 1, 4000)
   })
 
-  it.each(['', `/p2p/${RELAY}/p2p-circuit`])('takes no other peer for one that is away: %j', async through => {
-    const [away, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')].map(peerIdFromPrivateKey)
-    const dialed: string[] = []
-    const node = Object.assign(new EventTarget(), {
-      peerId: peerIdFromString(RELAY),
-      getConnections: () => [],
-      dial: async (addresses: Multiaddr[]) => {
-        dialed.push(...addresses.map(String))
-        return await Promise.reject(new Error('it is away'))
-      }
-    })
-    const log = { debug() {}, info() {}, warn() {}, error() {} } as never
-    const dialer = new Dialer({ node: node as never, clock: { now: () => 0 }, random: { fraction: () => 0 }, log })
-    onTestFinished(() => dialer.stop())
-    const at = (port: number, peer = ''): string => `/ip4/192.88.98.1/tcp/${port}${through}${peer && `/p2p/${peer}`}`
-    dialer.start([multiaddr(at(1, String(away)))])
-    dialer.addDiscovered({ id: away!, multiaddrs: [multiaddr(at(2, String(other))), multiaddr(at(3))] })
-    await until(() => dialed.length >= 3)
-    expect(new Set(dialed)).toEqual(new Set([at(1, String(away)), at(3, String(away))]))
-  })
+  it.each(['', `/p2p/${RELAY}/p2p-circuit`])(
+    'ignores a discovered address with a different peer id: %j',
+    async through => {
+      const [away, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')].map(
+        peerIdFromPrivateKey
+      )
+      const dialed: string[] = []
+      const node = Object.assign(new EventTarget(), {
+        peerId: peerIdFromString(RELAY),
+        getConnections: () => [],
+        dial: async (addresses: Multiaddr[]) => {
+          dialed.push(...addresses.map(String))
+          return await Promise.reject(new Error('it is away'))
+        }
+      })
+      const log = { debug() {}, info() {}, warn() {}, error() {} } as never
+      const dialer = new Dialer({ node: node as never, clock: { now: () => 0 }, random: { fraction: () => 0 }, log })
+      onTestFinished(() => dialer.stop())
+      const at = (port: number, peer = ''): string => `/ip4/192.88.98.1/tcp/${port}${through}${peer && `/p2p/${peer}`}`
+      dialer.start([multiaddr(at(1, String(away)))])
+      dialer.addDiscovered({ id: away!, multiaddrs: [multiaddr(at(2, String(other))), multiaddr(at(3))] })
+      await until(() => dialed.length >= 3)
+      expect(new Set(dialed)).toEqual(new Set([at(1, String(away)), at(3, String(away))]))
+    }
+  )
 
-  it('does not flood a host where strangers say that many peers are', async () => {
+  it('does not flood a host that many advertised peers point to', async () => {
     let dials = 0
     const victim = createServer(socket => {
       dials++
@@ -320,7 +325,7 @@ describe('dialer', () => {
     expect([givenUp, dials]).toEqual([4, 12])
   })
 
-  it('finds peers of others when one host has hundreds that answer', async () => {
+  it('dials peers of other hosts when one host has hundreds', async () => {
     const dialed: string[] = []
     const node = Object.assign(new EventTarget(), {
       peerId: peerIdFromPrivateKey(await generateKeyPair('Ed25519')),
@@ -347,14 +352,14 @@ describe('dialer', () => {
     expect(dialed.at(-1)).toContain('192.88.98.2')
   })
 
-  it('says which configured address is wrong', async () => {
+  it('reports an invalid configured address', async () => {
     await expect(startNode({ peers: ['127.0.0.1:4001'] })).rejects.toMatchObject({
       code: 'NS_E_CONFIG',
       message: expect.stringContaining('127.0.0.1:4001')
     })
   })
 
-  it('says when an address is taken', async () => {
+  it('reports a listen address in use', async () => {
     const a = await startNode()
     await expect(startNode({ listen: [a.address.replace(/\/p2p\/.*/, '')] })).rejects.toMatchObject({
       code: 'NS_E_CONFIG'
@@ -362,7 +367,7 @@ describe('dialer', () => {
   })
 })
 
-it('counts all workers that come through relays as one host, and those of the local network by their address', () => {
+it('counts all relayed workers as one host, and LAN workers by address', () => {
   const relayed = (ip: string): string =>
     `/ip4/${ip}/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN/p2p-circuit`
   const direct = ['11.22.33.44', '10.0.0.2', '127.0.0.1'].map(ip => `/ip4/${ip}/tcp/1`)
@@ -375,13 +380,13 @@ it.each([
   ['6to4', '2002:b16:212c:9:8:7:6:5'],
   ['Teredo', '2001:0:4136:e378:8000:63bf:f4e9:ded3'],
   ['Teredo', '2001::8000:1:f4e9:ded3']
-])('counts a host as itself at the addresses on IPv6 that it can give itself by %s: %s', (_, ip) => {
+])('maps the %s address %s to its IPv4 host', (_, ip) => {
   const address = multiaddr(`/ip6/${ip}/tcp/1`)
   expect([workerHost(address), publicNetwork(address), hostAt(address)]).toEqual(Array(3).fill('11.22.33.44'))
   expect(new DialPolicy(false).mayDial(address)).toBe(true)
 })
 
 it.each(['2002:7f00:1::1', '2002:a00:2::1', '2001:0:4136:e378:8000:63bf:f5ff:fffd'])(
-  'takes %s neither for this machine nor for a host of the internet: it has an inner address in it',
+  'treats %s as private because it embeds a private IPv4 address',
   ip => expect(scopeOf(ip)).toBe('private')
 )

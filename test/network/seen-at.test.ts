@@ -5,7 +5,7 @@ import { watchSeenAt } from '../../src/network/reach/seen-at.ts'
 import { startNode } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
-it('a node that listens nowhere hears from a peer where that sees it', async () => {
+it('a node without listeners learns its observed address from a peer', async () => {
   const { node } = await rawPeer()
   node.addEventListener('connection:open', ({ detail }) => {
     Object.assign(detail, { remoteAddr: multiaddr(`/ip4/11.22.33.44/tcp/1/p2p/${detail.remotePeer.toString()}`) })
@@ -14,7 +14,7 @@ it('a node that listens nowhere hears from a peer where that sees it', async () 
   await vi.waitFor(() => expect(transport.seenAt()).toEqual(['11.22.33.44']))
 })
 
-it('lists where connected peers see a node: one public address of each site, and the most named first', () => {
+it('ranks observed public addresses with one vote per subnet', () => {
   const connections: Connection[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => connections })
   const seenAt = watchSeenAt(node)

@@ -10,7 +10,7 @@ import { carrier, FRAME, frameHead } from './support/carrier.ts'
 import { hello, startNode, type TestNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
-/** Has the address of all peers here owe much, by greetings that count as forty each, and leaves. */
+/** Runs up rate-limit debt for the shared address with expensive resume messages, then disconnects. */
 async function runUpDebt(node: TestNode): Promise<void> {
   const stranger = await rawPeer()
   const frame = stranger.frame([{ hello: hello() }, ...Array.from({ length: 38 }, () => ({ resume: { live: [] } }))])
@@ -23,8 +23,8 @@ async function runUpDebt(node: TestNode): Promise<void> {
   await stranger.node.stop()
 }
 
-describe('a stranger at the address of others, as all are behind a relay or a proxy,', () => {
-  it('leaves them a debt of five minutes at most', () => {
+describe('an attacker that shares a relay or proxy address', () => {
+  it('leaves at most five minutes of rate-limit debt', () => {
     const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
     const address = multiaddr('/ip4/192.0.2.7/tcp/4001')
     const [share, now] = [rates.shareAt(address), performance.now()]
@@ -34,7 +34,7 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     expect([next.take(0, now) > 0, next.take(0, now + 300_001)]).toEqual([true, 0])
   })
 
-  it('leaves none to a peer that the node has dealings with', async () => {
+  it('leaves no debt to a known peer', async () => {
     const known = await rawPeer()
     const a = await startNode({ role: 'coordinator', profile: 'open', isKnown: peer => peer === known.peerId })
     await runUpDebt(a)
@@ -42,8 +42,8 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await until(() => a.ups.some(({ peer }) => peer === known.peerId), 3000)
   })
 
-  it('does not keep a machine of the owner out by the work that it has caused', async () => {
-    // time stands still, so the debt stays: a stranger does that by taking a little more than the rate
+  it('cannot lock out an own worker by exhausting the CPU budget', async () => {
+    // Freeze the clock to keep the debt, as an attacker would by staying just above the rate.
     const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     onTestFinished(() => time.mockRestore())
     const [own, stranger] = [await rawPeer(), await rawPeer()]
@@ -58,7 +58,7 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await until(() => a.ups.some(({ peer }) => peer === own.peerId))
   })
 
-  it('does not keep content from a machine of the owner by the requests that it has made', async () => {
+  it('cannot block the blob requests of an own worker', async () => {
     let ownId = ''
     const a = await startNode({ role: 'coordinator', profile: 'open', isNamed: peer => peer === ownId })
     const [own, stranger] = [await startNode({ peers: [a.address] }), await startNode({ peers: [a.address] })]
@@ -68,7 +68,7 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     const shares = vi.spyOn(HostRates.prototype, 'shareAt')
     onTestFinished(() => shares.mockRestore())
     await stranger.transport.fetch(a.transport.self, ref, stranger.blobs, deadline(5000))
-    // a stranger runs that up by leaving its streams before it has to wait
+    // An attacker runs up this debt by closing streams before they are throttled.
     const share = shares.mock.results[0]?.value as Share
     share.take(1e9, performance.now())
     await stranger.transport.close()
@@ -76,7 +76,7 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
     await own.transport.fetch(a.transport.self, ref, own.blobs, deadline(5000))
   })
 
-  it('does not have a newcomer taken for silent while it waits', async () => {
+  it('cannot make a throttled new peer appear idle', async () => {
     const [a, newcomer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     await runUpDebt(a)
     const greeted = vi.spyOn(ConnectionPlaces.prototype, 'greeted')
@@ -86,7 +86,7 @@ describe('a stranger at the address of others, as all are behind a relay or a pr
   })
 })
 
-it('strangers do not use up the connections that a machine of the owner may open through a relay', async () => {
+it('untrusted peers cannot exhaust the relayed connection rate of an own worker', async () => {
   const [relay, own, stranger] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
   const peers = relay.node.getMultiaddrs().map(String)
   const isNamed = (peer: string): boolean => peer === own.peerId
@@ -95,7 +95,7 @@ it('strangers do not use up the connections that a machine of the owner may open
   const address = multiaddr(transport.addresses()[0])
   const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => time.mockRestore())
-  // the stranger's own node must not hold it back
+  // Bypass the attacker's own outbound rate limit.
   const told: object = { priority: TOLD }
   for (let i = 0; i < 10; i++) await (await stranger.node.dial(address, told)).close()
   expect((await own.node.dial(address)).status).toBe('open')

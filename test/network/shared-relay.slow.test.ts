@@ -14,7 +14,7 @@ import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/
 const [SYN, FIN] = [1, 4]
 const ONE_READ_BYTES = 64 * 1024
 
-/** Connections of strangers through the relay, with their streams at both ends. */
+/** Opens circuits from untrusted peers and returns the streams at both ends. */
 async function circuits(relay: RawPeer, far: RawPeer, keys: number): Promise<{ from: Stream[]; to: Muxed[] }> {
   const [from, to]: [Stream[], Muxed[]] = [[], []]
   await answerRelay(far, stream => {
@@ -33,19 +33,19 @@ function socketOf({ node }: RawPeer): Socket {
   return (node.getConnections()[0] as unknown as { maConn: { socket: Socket } }).maConn.socket
 }
 
-describe('a stranger does not end the connection between a node and its relay', () => {
-  it('by tiny pieces that the node does not read', async () => {
+describe('an untrusted peer cannot break the connection between a node and its relay', () => {
+  it('with tiny frames that the node does not read', async () => {
     const { relay, far } = await behindRelay()
     const [stream] = (await circuits(relay, far, 1)).to as [Muxed]
     stream.pause()
-    // as the relay passes them on
+    // Send them as if forwarded by the relay.
     const byte = Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)])
     carrier(relay).maConn.send(Buffer.alloc(17_000 * byte.length, byte))
     await until(() => stream.status !== 'open')
     expect(far.node.getConnections().map(({ status }) => status)).toEqual(['open'])
   })
 
-  it('by more than its line takes', async () => {
+  it('by saturating it', async () => {
     const BYTES = 250_000
     const { relay, far } = await behindRelay()
     const { from, to } = await circuits(relay, far, 10)
@@ -61,7 +61,7 @@ describe('a stranger does not end the connection between a node and its relay', 
     expect(line.status).toBe('open')
   })
 
-  it('by asking for many connections while the node has the relay wait', async () => {
+  it('by requesting many circuits while the node throttles the relay', async () => {
     let waitMs = 0
     const shares = vi
       .spyOn(HostRates.prototype, 'shareAt')
@@ -75,14 +75,14 @@ describe('a stranger does not end the connection between a node and its relay', 
     for (const { node } of nears) await node.dial(relay.node.getMultiaddrs())
     stream.pause()
     socketOf(far).pause()
-    // as many as one host may ask for, and tiny pieces, which the relay passes on one by one
+    // The per-host maximum of circuits, plus tiny frames forwarded one by one.
     const asked = Promise.allSettled(
       nears.flatMap(near => [1, 2, 3, 4].map(async () => await circuit(near, relay, far)))
     )
     await until(() => relay.node.getConnections(far.node.peerId)[0]!.streams.length >= 36)
     sendEncrypted(relay, Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)]), 4000)
     waitMs = 50
-    // in one read, as a busy node gets it: one that has the relay wait makes no second
+    // Deliver it in one read, as on a busy node: a throttling node does not read again.
     await until(() => socketOf(far).read(ONE_READ_BYTES) !== null)
     await until(() => stream.readBufferLength > 0 || line?.status !== 'open')
     waitMs = 0
@@ -91,7 +91,7 @@ describe('a stranger does not end the connection between a node and its relay', 
   })
 })
 
-it('a relay passes on in one piece what comes in many at once, and all of it before the end', async () => {
+it('a relay coalesces a burst of tiny frames and flushes them before the FIN', async () => {
   const PIECES = 4000
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   const lengths: number[] = []
@@ -110,7 +110,7 @@ it('a relay passes on in one piece what comes in many at once, and all of it bef
   expect(lengths.length).toBeLessThan(10)
 })
 
-it('a relay joins what a host sends drop by drop, as each piece takes its time and that of the other end', async () => {
+it('a relay coalesces trickled bytes, since each frame costs CPU at both nodes', async () => {
   const PIECES = 3000
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   const lengths: number[] = []
@@ -119,7 +119,7 @@ it('a relay joins what a host sends drop by drop, as each piece takes its time a
     stream.addEventListener('message', ({ data }) => lengths.push(data.byteLength))
   })
   const { stream } = await circuit(near, relay, far)
-  // a slow machine would stay within the rate
+  // Freeze the clock, or a slow machine would stay within the rate limit.
   const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => clock.mockRestore())
   for (let i = 0; i < PIECES; i++) {
@@ -130,14 +130,14 @@ it('a relay joins what a host sends drop by drop, as each piece takes its time a
   expect(lengths.length).toBeLessThan(PIECES / 2)
 })
 
-it('a relay throws nothing for a piece that is passed on when its sender has taken too much time', async () => {
+it('a relay does not throw when forwarding for a sender that is over its CPU budget', async () => {
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   await answerRelay(far, stream => void stream.send(TAKEN))
   const connection = await near.node.dial(relay.node.getMultiaddrs())
   const stream = (await carrier(near).createStream()) as Muxed
   const reader = new StreamReader(stream)
   const id = far.node.peerId.toMultihash().bytes
-  // the question comes with the name of the protocol, so that the next piece is counted as the question
+  // Send the request with the protocol name, so that the next frame is charged as the request.
   const said = [`/multistream/1.0.0\n`, `${RELAY_V2_HOP_CODEC}\n`, [8, 1, 18, id.length + 2, 10, id.length, ...id]]
   stream.send(Buffer.concat(said.map(message => framed(Buffer.from(message)).subarray())))
   for (const _ of said) await reader.readMessage(100)

@@ -25,7 +25,7 @@ function grant(stream: Stream, length: number): void {
   muxed.sendFrame({ type: FRAME.window, flag: 0, streamID: muxed.streamId, length })
 }
 
-/** The stream on which a peer has a relayed connection. It gets no more room than it is granted by hand. */
+/** The stream that carries a peer's circuit, with automatic window updates disabled. */
 function stifled({ node }: RawPeer): Muxed {
   const streams = node.getConnections().flatMap(connection => connection.streams)
   const stream = streams.find(({ protocol, direction, writeStatus }) => {
@@ -34,7 +34,7 @@ function stifled({ node }: RawPeer): Muxed {
   return Object.assign(stream as Muxed, { sendWindowUpdate: () => undefined })
 }
 
-it.each(['/hop', '/stop'])('a relay keeps nothing that it has passed on from %s', async name => {
+it.each(['/hop', '/stop'])('a relay does not retain data forwarded from %s', async name => {
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   await answerRelay(far, stream => stream.send(TAKEN))
   await circuit(near, relay, far)
@@ -50,8 +50,8 @@ it.each(['/hop', '/stop'])('a relay keeps nothing that it has passed on from %s'
   expect(await isKept(await passed)).toBe(false)
 })
 
-describe('a stranger that takes a few bytes at a time piles nothing up', () => {
-  it('as the relay of a node that sends content', async () => {
+describe('buffers stay bounded for a slow reader', () => {
+  it('that relays for a node serving a blob', async () => {
     const { relay, far, address } = await behindRelay()
     let pieces = 0
     const a = await startNode({ peers: [address], authorize: () => ++pieces > 0 })
@@ -71,7 +71,7 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     expect(pieces).toBeLessThan(5)
   })
 
-  it('before a socket that takes one packet at a time', async () => {
+  it('whose socket accepts one packet at a time', async () => {
     const [a, stranger] = [await rawPeer(), await rawPeer()]
     await stranger.node.handle('/content', () => undefined)
     const stream = await a.node.dialProtocol(stranger.node.getMultiaddrs(), '/content')
@@ -86,13 +86,13 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     expect(stream.writeBufferLength).toBe(0)
   })
 
-  it('at a relay', async () => {
+  it('behind a relay', async () => {
     const { relay, far, address } = await behindRelay()
     const near = await rawPeer()
     await near.node.dial(multiaddr(address))
     await until(() => far.node.getConnections().length === 2)
     const [from, to] = [near.node.getConnections()[0]!.streams.find(it => it.protocol.endsWith('/hop'))!, stifled(far)]
-    // what comes is no connection any more
+    // The following bytes are not valid connection data.
     Object.assign(to, { onData: () => undefined })
     for (let i = 0; i < 150; i++) {
       if (!from.writableNeedsDrain) from.send(new Uint8Array(64 * 1024))
@@ -104,20 +104,20 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
     expect(Math.max(...streams.map(({ writeBufferLength }) => writeBufferLength))).toBeLessThan(2 * MIB)
   })
 
-  it('at a relay, in many pieces that it would go through each time there may be room', async () => {
+  it('by coalescing the fragments that a relay rescans on each drain', async () => {
     const { relay, far, address } = await behindRelay()
     await (await rawPeer()).node.dial(multiaddr(address))
     await until(() => far.node.getConnections().length === 2)
     const streams = relay.node.getConnections().flatMap(connection => connection.streams)
     const [from, to] = ['/hop', '/stop'].map(name => streams.find(it => it.protocol.endsWith(name))!)
-    // so that all stays there
+    // Keep everything in the write buffer.
     const { writeBuffer } = Object.assign(to!, { processSendQueue: () => true }) as { writeBuffer?: Uint8ArrayList }
     from!.push(new Uint8ArrayList(...Array.from({ length: 100 }, () => new Uint8Array(300))))
     await until(() => to!.writeBufferLength >= 30_000)
     expect([...writeBuffer!].length).toBeLessThan(20)
   })
 
-  it('at a relay, from a peer that sends byte by byte', async () => {
+  it('when a relayed sender writes single bytes', async () => {
     const { relay, far, address } = await behindRelay()
     const near = await rawPeer()
     await near.node.dial(multiaddr(address))
@@ -129,9 +129,9 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
         .streams.filter(it => it.protocol.endsWith('/hop'))
     const [[from], [atRelay]] = [hops(near), hops(relay)]
     Object.assign(stifled(far), { onData: () => undefined })
-    // more than the other end has room for, and less than a relay keeps
+    // More than the receiver's window but less than the relay's buffer.
     for (let i = 0; i < 5; i++) await write(from!, new Uint8Array(64 * 1024))
-    // each by itself: a relay joins those that come at once
+    // One per turn, because the relay coalesces bursts.
     for (let i = 0; i < 400; i++) {
       from!.send(Buffer.of(0))
       await setImmediate()
@@ -140,7 +140,7 @@ describe('a stranger that takes a few bytes at a time piles nothing up', () => {
   })
 })
 
-describe('a stranger that closes its end and reads no more keeps no relayed connection open', () => {
+describe('a circuit closes when a peer half-closes and stops reading', () => {
   async function relayed(): Promise<{ relay: RawPeer; far: RawPeer; near: RawPeer; from: Stream }> {
     const { relay, far, address } = await behindRelay()
     const near = await rawPeer()
@@ -150,9 +150,9 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
     return { relay, far, near, from }
   }
 
-  it('as the relay of a node', async () => {
+  it('if that peer is the relay', async () => {
     const { relay, near, from } = await relayed()
-    // else it ends when one of its streams is given up
+    // Otherwise it would close when one of its streams is abandoned.
     await until(() => near.node.getConnections()[1]?.streams.length === 0)
     const carrying = Object.assign(stifled(relay), { onData: () => undefined })
     from.send(new Uint8Array(MIB))
@@ -160,7 +160,7 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
     await until(() => near.node.getConnections().length === 1, 4000)
   })
 
-  it('at a relay', async () => {
+  it('if that peer is a client of the relay', async () => {
     const { far, near, from } = await relayed()
     const to = Object.assign(stifled(far), { onData: () => undefined })
     for (let i = 0; i < 5; i++) await write(from, new Uint8Array(64 * 1024))
@@ -170,8 +170,8 @@ describe('a stranger that closes its end and reads no more keeps no relayed conn
   })
 })
 
-describe('a relay keeps little for a stranger', () => {
-  it('and nothing of a connection that was broken off as it began', async () => {
+describe('relay memory', () => {
+  it('is released for a circuit that is reset as it opens', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
     await answerRelay(far, ({ streamId }) => {
       const frames = [frameHead(streamId, TAKEN.length), TAKEN, frameHead(streamId, 0, FRAME.window, RESET)]
@@ -188,7 +188,7 @@ describe('a relay keeps little for a stranger', () => {
   it.each([
     ['that it was given', false],
     ['whose answer it broke off', true]
-  ])('and nothing of a connection that has ended, for a reservation %s', async (_, breaksOff) => {
+  ])('is released when a peer disconnects after a reservation %s', async (_, breaksOff) => {
     const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const connection = await peer.node.dial(relay.node.getMultiaddrs())
     const { streamId } = (await connection.newStream(RELAY_V2_HOP_CODEC)) as Muxed
@@ -202,14 +202,14 @@ describe('a relay keeps little for a stranger', () => {
     await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
   })
 
-  it('whose other end does not read', async () => {
+  it('is bounded when one end does not read', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
     const taken = Promise.withResolvers<Muxed>()
     await answerRelay(far, stream => {
       stream.send(TAKEN)
       taken.resolve(stream)
     })
-    // a slow line is given more room
+    // A high RTT grows the window.
     Object.assign(carrier(relay), { getRTT: () => 10_000 })
     Object.assign((await circuit(near, relay, far)).stream, { handleData: () => undefined })
     const from = await taken.promise
@@ -222,14 +222,14 @@ describe('a relay keeps little for a stranger', () => {
     expect(sent).toBeLessThan(1.5 * MIB)
   })
 
-  it('with any number of keys', async () => {
+  it('is bounded per host, however many peer ids it uses', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
     await answerRelay(far, stream => stream.send(TAKEN))
     await near.node.dial(relay.node.getMultiaddrs())
     await until(() => relay.node.getConnections().length === 2)
     const remoteAddr = multiaddr('/ip4/11.22.33.44/tcp/4001')
     const [other] = relay.node.getConnections().map(connection => Object.assign(connection, { remoteAddr }))
-    // stands for all other connections of that host
+    // Stands in for the host's other circuits.
     const streams = Array.from({ length: 63 }, () => ({ protocol: RELAY_V2_HOP_CODEC, direction: 'inbound' }))
     Object.defineProperty(other, 'streams', { value: streams })
     expect((await circuit(near, relay, far)).isOpen).toBe(true)

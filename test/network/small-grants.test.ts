@@ -8,7 +8,7 @@ import type { Muxed } from './support/relayed.ts'
 
 const GRANTS = 20
 
-/** Returns what tells the work that nodes have counted from now on, microseconds. */
+/** Returns a getter for the CPU cost charged from now on, in microseconds. */
 function watchCost(): () => number {
   let cost = 0
   const take = (amount: number): number => {
@@ -20,7 +20,7 @@ function watchCost(): () => number {
   return () => cost
 }
 
-/** What a node counts for so much room, microseconds, while its content waits for that. */
+/** The microseconds charged for a window update of `bytes` while data is waiting to be sent. */
 async function costOfGrant(bytes: number): Promise<number> {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   const cost = watchCost()
@@ -39,19 +39,19 @@ async function costOfGrant(bytes: number): Promise<number> {
   return (cost() - before) / GRANTS
 }
 
-it('a peer that makes room for a few bytes at a time is charged for sending them', async () => {
+it('charges extra for tiny window updates', async () => {
   expect(await costOfGrant(13)).toBeGreaterThan(1000)
 })
 
-it('so is one that makes more room than nodes ever have, which it could do without end', async () => {
+it('charges extra for oversized window updates', async () => {
   expect(await costOfGrant(8 * 2 ** 20)).toBeGreaterThan(1000)
 })
 
-it('one that makes room as nodes do is not', async () => {
+it('does not charge extra for normal window updates', async () => {
   expect(await costOfGrant(128 * 1024)).toBeLessThan(1000)
 })
 
-it('a peer that says farewell again and again is charged for each time', async () => {
+it('charges for each repeated GoAway', async () => {
   const FAREWELLS = 1000
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   const cost = watchCost()
@@ -60,7 +60,7 @@ it('a peer that says farewell again and again is charged for each time', async (
   await until(() => cost() > FAREWELLS * 100)
 })
 
-it('a node answers no short frame with room, also where the peer never agrees on its stream', async () => {
+it('sends no window update for short frames, even on an unacknowledged stream', async () => {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   await stranger.node.handle('/content', () => undefined)
   const connection = await a.node.dial(stranger.node.getMultiaddrs())

@@ -10,12 +10,12 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 const BYTES = 3000
 
-/** libp2p's classes have this property, their types do not. */
+/** Reads a libp2p decoder buffer that its types omit. */
 function gathered(by: object): Uint8ArrayList {
   return (by as { readonly decoder: { readonly buffer: Uint8ArrayList } }).decoder.buffer
 }
 
-/** What the encrypted packets of a peer travel on. */
+/** The raw stream below a peer's encryption. */
 function line(peer: RawPeer): MessageStream & { onData: (data: Uint8Array) => void } {
   return (carrier(peer).maConn as unknown as { readonly stream: ReturnType<typeof line> }).stream
 }
@@ -24,14 +24,14 @@ async function connected(): Promise<{ a: RawPeer; stranger: RawPeer }> {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   const connection = await stranger.node.dial(a.node.getMultiaddrs())
   await stranger.node.services.ping.ping(connection.remotePeer)
-  // all that it says from now on is written by hand
+  // Mute the muxer: the test writes raw frames.
   Object.assign(carrier(stranger), { send: () => true })
   await until(() => a.node.getConnections().length === 1)
   return { a, stranger }
 }
 
-describe('what a stranger sends byte by byte is not kept that way', () => {
-  it('in a frame that never ends', async () => {
+describe('single bytes are coalesced', () => {
+  it('in an incomplete frame', async () => {
     const { a, stranger } = await connected()
     carrier(stranger).maConn.send(frameHead(1001, 2 ** 22))
     sendEncrypted(stranger, Buffer.of(7), BYTES)
@@ -41,7 +41,7 @@ describe('what a stranger sends byte by byte is not kept that way', () => {
     expect(Buffer.from(frame.slice(12))).toEqual(Buffer.alloc(BYTES, 7))
   })
 
-  it('in a packet that never ends', async () => {
+  it('in an incomplete packet', async () => {
     const { a } = await connected()
     for (let i = 0; i < BYTES; i++) line(a).onData(Uint8Array.of(0xff))
     const packet = gathered(carrier(a).maConn)
@@ -50,7 +50,7 @@ describe('what a stranger sends byte by byte is not kept that way', () => {
   })
 })
 
-describe('what a stranger sends byte by byte cannot take all time of a node', () => {
+describe('single bytes cannot exhaust the CPU', () => {
   it('in a handshake', async () => {
     const [, inside] = multiaddrConnectionPair({ delay: 0 })
     await encryption()
@@ -74,7 +74,7 @@ describe('what a stranger sends byte by byte cannot take all time of a node', ()
   })
 })
 
-it('the half of a frame is not kept once its connection has ended', async () => {
+it('releases a partial frame when its connection closes', async () => {
   const { a, stranger } = await connected()
   carrier(stranger).maConn.send(Buffer.concat([frameHead(1001, 2 ** 22), Buffer.alloc(BYTES)]))
   const frame = gathered(carrier(a))

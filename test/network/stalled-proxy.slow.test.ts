@@ -3,11 +3,11 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { startNode, until } from './support/nodes.ts'
 
-/** Who dials has sent more than this only with the last part of the handshake. */
+/** The dialer exceeds this only with the last handshake message. */
 const BEFORE_END_BYTES = 100
 
-// strangers can name an address of theirs for a coordinator, and need no key to pass its handshake on
-it('a worker dials again when somebody in between passes on the handshake and nothing more', async () => {
+// An attacker can advertise its own address for a coordinator and proxy the handshake without a key.
+it('a worker redials when a proxy stalls after the handshake', async () => {
   const coordinator = await startNode({ role: 'coordinator' })
   let dials = 0
   const between = createServer(near => {

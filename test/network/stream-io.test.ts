@@ -39,7 +39,7 @@ async function sendAll(stream: Stream, total: number, onSent: (sent: number) => 
 }
 
 describe('StreamReader', () => {
-  it('makes the sender wait while nothing is read, and loses nothing', async () => {
+  it('applies backpressure without losing data', async () => {
     const { near, far } = await streamPair()
     const total = 32 * 2 ** 20
     const reader = new StreamReader(far, 256 * 1024)
@@ -82,7 +82,7 @@ describe('StreamReader', () => {
     expect(reader.buffered + far.readBufferLength).toBeLessThan(9 * 2 ** 20)
   })
 
-  it('reads more at once than it may buffer, without a deadlock', async () => {
+  it('reads more than its buffer limit without deadlock', async () => {
     const { near, far } = await streamPair()
     const reader = new StreamReader(far, 64 * 1024)
     const sending = sendAll(near, 4 * 2 ** 20)
@@ -92,7 +92,7 @@ describe('StreamReader', () => {
     expect(await reader.readSome(1)).toBeUndefined()
   })
 
-  it('reads what came before it was made, after the sender had finished', async () => {
+  it('reads data from a stream that closed before the reader was created', async () => {
     const { near, far } = await streamPair()
     near.send(framed(new Uint8Array([1, 2, 3])))
     await near.close()
@@ -108,7 +108,7 @@ describe('StreamReader', () => {
     expect(await reader.readMessage(10, deadline(5000))).toBeUndefined()
   })
 
-  it('tells a reset from an end', async () => {
+  it('distinguishes a reset from EOF', async () => {
     const { near, far } = await streamPair()
     const reader = new StreamReader(far)
     near.send(new Uint8Array([5]))
@@ -118,10 +118,10 @@ describe('StreamReader', () => {
     await expect(reading).rejects.toThrow()
   })
 
-  it('survives a peer that vanishes while more of it is here than is read', async () => {
+  it('survives a disconnect with unread data', async () => {
     const { near, far, vanish } = await streamPair()
     const reader = new StreamReader(far, 64 * 1024)
-    // it goes on until the window is full
+    // Fill the window.
     for (let i = 0; i < 40; i++) near.send(new Uint8Array(65_536))
     await vi.waitFor(() => {
       expect(far.readStatus).toBe('paused')
@@ -134,7 +134,7 @@ describe('StreamReader', () => {
     expect(reader.ended).toBe(true)
   })
 
-  it('stops waiting when told to', async () => {
+  it('aborts a pending read', async () => {
     const { far } = await streamPair()
     const stop = new AbortController()
     const reading = new StreamReader(far).readExactly(1, stop.signal)
@@ -142,7 +142,7 @@ describe('StreamReader', () => {
     await expect(reading).rejects.toThrow('told to')
   })
 
-  it('refuses a message over the limit before it is there', async () => {
+  it('rejects an oversized message by its length prefix', async () => {
     const { near, far } = await streamPair()
     near.send(Uint8Array.from([0x80, 0x08]))
     await expect(new StreamReader(far).readMessage(1023)).rejects.toMatchObject({ reason: 'FRAME_TOO_LARGE' })
@@ -150,7 +150,7 @@ describe('StreamReader', () => {
 })
 
 describe('ByteQueue', () => {
-  it('gives back the bytes in order, however they are taken', () => {
+  it('returns bytes in order from every take method', () => {
     const queue = new ByteQueue()
     const all = Uint8Array.from({ length: 5000 }, (_, at) => at & 0xff)
     for (let at = 0; at < all.length; at += 37) queue.append(all.subarray(at, at + 37))

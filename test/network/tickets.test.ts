@@ -25,8 +25,8 @@ async function silentConnections({ address }: TestNode, count: number): Promise<
   return sockets
 }
 
-describe('while a stranger uses up the connections of an address', () => {
-  it.each(['open', 'private'])('only a named machine there gets in: %s network', async kind => {
+describe('while an attacker exhausts the connection rate of an address', () => {
+  it.each(['open', 'private'])('only an allowlisted peer at that address connects: %s network', async kind => {
     const dataDir = await tempDir()
     const { peerId } = await loadIdentity(dataDir)
     const networkKey = kind === 'open' ? undefined : join(dataDir, 'network.key')
@@ -40,7 +40,7 @@ describe('while a stranger uses up the connections of an address', () => {
     expect(node.ups.map(({ peer }) => peer)).toEqual([peerId])
   })
 
-  it('few of its connections wait for a ticket, and not for long', async () => {
+  it('connections awaiting a ticket are capped and time out', async () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
     onTestFinished(() => void vi.useRealTimers())
@@ -61,7 +61,7 @@ describe('a ticket', () => {
     return { id: peerIdFromPrivateKey(key).toString(), tickets, ticketFor }
   }
 
-  it('counts once, unchanged, and at the node that it was made for', async () => {
+  it('is single-use, tamper-proof and bound to its recipient', async () => {
     const [a, b, c] = [await node(), await node(), await node()]
     const ticket = a.ticketFor(b, 1)
     for (const at of ticket.keys())
@@ -69,7 +69,7 @@ describe('a ticket', () => {
     expect([a, c, b, b].map(({ tickets }) => tickets.take(ticket))).toEqual([false, false, true, false])
   })
 
-  it('lets no named peer dial without end', async () => {
+  it('is rate-limited per peer', async () => {
     const [a, b] = [await node(), await node()]
     stopRates()
     expect([1, 2, 3, 4, 5, 6].filter(atMs => b.tickets.take(a.ticketFor(b, atMs)))).toEqual([1, 2, 3, 4])

@@ -13,7 +13,7 @@ import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 const KIB = 1024
 
 function sendHalfFrame(peer: RawPeer, bytes: number): void {
-  // all that it says from now on would be taken for the rest
+  // Mute the muxer, whose output would count as the rest of the frame.
   Object.assign(carrier(peer), { send: () => true })
   carrier(peer).maConn.send(Buffer.concat([frameHead(1001, 2 ** 22), Buffer.alloc(bytes)]))
 }
@@ -28,7 +28,7 @@ async function sendQuestions(peer: RawPeer, bytes: number): Promise<void> {
 it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   ['a frame that never ends', sendHalfFrame],
   ['questions that wait', sendQuestions]
-])('strangers have one budget for what is not read yet, and the one that takes most goes: %s', async (_, send) => {
+])('disconnects the heaviest untrusted peer when the unread budget is exceeded: %s', async (_, send) => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
   const [modest, greedy, named] = [await rawPeer(), await rawPeer(), await rawPeer()]
@@ -47,7 +47,7 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])
 })
 
-it('content that waits for a busy disk is within that budget once its share has shrunk', async () => {
+it('counts read-ahead beyond a reduced share against the unread budget', async () => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
   const worker = await startNode({ profile: 'open' })
@@ -66,8 +66,8 @@ it('content that waits for a busy disk is within that budget once its share has 
   expect(worker.downs).toHaveLength(1)
 })
 
-// a coordinator shows its addresses at the relays of strangers as ways to join it
-it('the relay in an address that the owner named is within that budget', async () => {
+// A coordinator offers its addresses at untrusted relays as join addresses.
+it('applies the unread budget to the relay in a configured address', async () => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(500 * KIB)
   onTestFinished(() => limit.mockRestore())
   const [relay, far] = [await rawPeer(), await rawPeer()]

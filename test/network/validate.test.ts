@@ -17,7 +17,7 @@ function mutated(bytes: Uint8Array, changes: ReadonlyArray<readonly [number, num
   return copy
 }
 
-/** The frame opens, or is refused with the one typed error. */
+/** Whether the frame decodes. Rethrows anything but a `PeerFault`. */
 function opensOrIsRefused(open: () => unknown): boolean {
   try {
     open()
@@ -38,7 +38,7 @@ describe('messages', () => {
     }
   )
 
-  it('arrive with the amount that was sent, of every length in bits', () => {
+  it('round-trip amounts of every bit length', () => {
     const amounts = Array.from({ length: 63 }, (_, bits) => [2n ** BigInt(bits), 2n ** BigInt(bits + 1) - 1n]).flat()
     for (const price of amounts) {
       const message = { bid: { jobId: 'j-aaaaaaaaaaaaaaaa', round: 1, price, slots: 2, validForMs: 3 } }
@@ -46,7 +46,7 @@ describe('messages', () => {
     }
   })
 
-  it('are refused by field when a bound is passed', () => {
+  it('are rejected with the field that exceeds its limit', () => {
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 1 }
     const hash = new Uint8Array(32)
     const carrying = (length: number, size: number): Message => {
@@ -118,7 +118,7 @@ describe('messages', () => {
       }).toThrow(why)
   })
 
-  it('never bring more than the typed error, whatever the bytes', () => {
+  it('throw only PeerFault for random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), bytes => {
         opensOrIsRefused(() => openFrame(bytes, PEER))
@@ -128,7 +128,7 @@ describe('messages', () => {
     )
   })
 
-  it('never bring more than the typed error when frames are changed', () => {
+  it('throw only PeerFault for mutated frames', () => {
     fc.assert(
       fc.property(fc.subarray([...SAMPLES], { minLength: 1 }), flips, (messages, changes) => {
         const frame = Frame.encode({ messages: messages.map(encodeBody) })
@@ -138,7 +138,7 @@ describe('messages', () => {
     )
   })
 
-  it('never bring more than the typed error when their sender means nonsense', () => {
+  it('throw only PeerFault for mutated bodies', () => {
     fc.assert(
       fc.property(fc.constantFrom(...SAMPLES), flips, (message, changes) => {
         const frame = Frame.encode({ messages: [mutated(encodeBody(message), changes)] })
@@ -151,11 +151,11 @@ describe('messages', () => {
   })
 })
 
-it("a stranger's code of a reason puts no line of its own into a report", () => {
+it('sanitizes reason codes against line injection', () => {
   const codeOf = (code: string): string => reasonFromWire({ code, text: 'why' }).code
   expect(['OF_LATER_2', 'A\nB', 'valueOf'].map(codeOf)).toEqual(['OF_LATER_2', 'A?B', '?????O?'])
 })
 
-it('nor does the text with which a stranger refuses', () => {
+it('sanitizes reason texts against line injection', () => {
   expect(reasonFromWire({ code: 'A', text: 'busy\r\nstate  completed' }).text).toBe('busy  state  completed')
 })

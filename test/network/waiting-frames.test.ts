@@ -26,19 +26,19 @@ async function sending(message: Message, to: TestNode, more: readonly Message[] 
   const stranger = await rawPeer()
   const stream = await greet(stranger, to)
   stream.send(framed(stranger.frame([message, ...more])))
-  // its answer shows that all before it has come
+  // The pong confirms that everything before it arrived.
   await stranger.node.services.ping.ping(stranger.node.getPeers()[0]!)
   return stranger
 }
 
-it('a node does not keep the last frame of a peer that is silent since', async () => {
+it('does not retain the last frame of an idle peer', async () => {
   const heard: WeakRef<Message>[] = []
   await sending(LONG, await nodeWith(({ messages }) => heard.push(new WeakRef(messages[0]!))))
   await until(() => heard.length === 1)
   await expect.poll(async () => await isKept(heard[0]!), { timeout: 5000 }).toBe(false)
 })
 
-it('of the strangers of a host one long frame at a time waits for a busy node, and none is lost', async () => {
+it('a busy node admits one large frame per untrusted host at a time, without loss', async () => {
   const busy = Promise.withResolvers<void>()
   const sizes: number[] = []
   const node = await nodeWith(async ({ bytes = 0 }) => {
@@ -53,7 +53,7 @@ it('of the strangers of a host one long frame at a time waits for a busy node, a
   await until(() => sizes.length === 4)
 })
 
-it('the long frames behind that one count as unread', async () => {
+it('counts queued large frames against the unread budget', async () => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(1.5 * LONG_BYTES)
   onTestFinished(() => limit.mockRestore())
   const downs: string[] = []
@@ -63,7 +63,7 @@ it('the long frames behind that one count as unread', async () => {
   await until(() => downs.length === 1, 5000)
 })
 
-it('strangers of a host hold up the long frame of another there for few of the waits of a busy node', async () => {
+it('bounds how long peers of one host delay the large frame of another peer there', async () => {
   const busy = Promise.withResolvers<void>()
   const waits: string[] = []
   const node = await nodeWith(async ({ peer }) => {
@@ -76,11 +76,11 @@ it('strangers of a host hold up the long frame of another there for few of the w
   busy.resolve()
 
   await until(() => waits.includes(peerId))
-  // a busy node takes all that waits after each part, and one frame by itself has 64
+  // A busy node drains its queue after each portion, and one frame alone has 64 portions.
   expect(waits.indexOf(peerId)).toBeLessThan(2 * 64)
 })
 
-it('they do not hold up that of one there that the node has dealings with', async () => {
+it('does not queue the large frame of a known peer behind untrusted ones', async () => {
   const [known, heard] = [await rawPeer(), [] as string[]]
   const node = await startNode({
     profile: 'open',
@@ -98,7 +98,7 @@ it('they do not hold up that of one there that the node has dealings with', asyn
   await until(() => heard.includes(known.peerId), 5000)
 })
 
-it('a node that is held up lets no stranger begin, as each visit would leave frames; later they come back', async () => {
+it('a stalled node rejects new untrusted peers until it recovers', async () => {
   let isHeldUp = true
   const named = await rawPeer()
   const node = await startNode({

@@ -8,7 +8,7 @@ import { systemClock, systemRandom } from '../../src/node/system-services.ts'
 import { Coupons } from '../../src/server/service/coupons.ts'
 import { Bench } from '../coordinator/support.ts'
 
-it('a coupon is paid once, also when the node ended right after, and has archived its journal since', async () => {
+it('pays a coupon once across a crash and journal pruning', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { state, store } = bench.io

@@ -20,7 +20,7 @@ async function openStore() {
   return store
 }
 
-it('who has all the secrets they may have can still replace one', async () => {
+it('allows replacing a secret at the quota', async () => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   const set = async (i: number, key: string): Promise<void> => {
     await secrets.set('zoe', { id: `s${i}`, name: '', secretType: 'other', accessKey: '', params: {} }, key)
@@ -31,7 +31,7 @@ it('who has all the secrets they may have can still replace one', async () => {
   expect(await secrets.login('zoe', 's7')).toMatchObject({ secretKey: 'new' })
 })
 
-it('one id can name the key for a web server and that for a bucket', async () => {
+it('allows an HTTP secret and a bucket secret with the same id', async () => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   for (const secretType of ['http', 's3'])
     await secrets.set('zoe', { id: 'a', name: '', secretType, accessKey: '', params: {} }, secretType)
@@ -39,7 +39,7 @@ it('one id can name the key for a web server and that for a bucket', async () =>
   expect(await secrets.webLogin('zoe', 'a')).toMatchObject({ secretKey: 'http' })
 })
 
-it('a secret that has ended opens nothing, and can be deleted', async () => {
+it('rejects an expired secret but allows deleting it', async () => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   await secrets.set('zoe', { id: 'a', name: '', secretType: 'other', accessKey: '', params: {}, expiresAt: 1 }, 'key')
   await expect(secrets.login('zoe', 'a')).rejects.toThrow('has ended')
@@ -51,13 +51,13 @@ it('a secret that has ended opens nothing, and can be deleted', async () => {
 it.each([
   ['a field that is not known', { params: {}, notes: Array.from({ length: 10_000 }, () => ({})) }],
   ['many params', { params: Object.fromEntries(Array.from({ length: 10_000 }, (_, i) => [`p${i}`, ''])) }]
-])('a secret cannot take much memory by %s, as each request reads all of its user', async (_, long) => {
+])('rejects a secret that is oversized through %s', async (_, long) => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   const secret = { id: 'a', name: '', secretType: 'other', accessKey: '', ...long }
   await expect(secrets.set('eve', secret, 'key')).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
 })
 
-it('keys that have ended make room for new ones', async () => {
+it('evicts revoked keys at the quota', async () => {
   const store = await openStore()
   const keys = Array.from({ length: 1000 }, (_, i) => ({
     id: `k${i}`,
@@ -76,7 +76,7 @@ it('keys that have ended make room for new ones', async () => {
   expect(people.keysOf('zoe').map(({ id }) => id)).not.toContain('k7')
 })
 
-it('lists the template that each id means, those of members last: they can push none off a page', async () => {
+it('lists one template per id, with those of other members last', async () => {
   let time = 0
   const later = { ...clock, now: () => time++ }
   const templates = new Templates(await openStore(), later, { sealedIn: (_, template) => template })
@@ -87,7 +87,7 @@ it('lists the template that each id means, those of members last: they can push 
   expect(listed.map(({ id, owner }) => `${id} of ${owner}`)).toEqual(['a of zoe', 'b of local', 'c of ida'])
 })
 
-it('a template that was kept private does not take the place of one that others use by then', async () => {
+it('does not let a template published later shadow an earlier public one', async () => {
   let time = 0
   const later = { ...clock, now: () => time++ }
   const templates = new Templates(await openStore(), later, { sealedIn: (_, template) => template })
@@ -98,7 +98,7 @@ it('a template that was kept private does not take the place of one that others 
   expect(await templates.get('zoe', 'words')).toMatchObject({ owner: 'ida' })
 })
 
-it('a change makes no new copy of the other templates, of which each request would have its own', async () => {
+it('updates the template cache without copying other entries', async () => {
   const store = await openStore()
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
   for (const id of ['d', 'b\ud800', 'c']) await templates.set('eve', { id, app: 'words' })
@@ -109,7 +109,7 @@ it('a change makes no new copy of the other templates, of which each request wou
   expect(await templates.all()).toEqual(await new Templates(store, clock, { sealedIn: (_, same) => same }).all())
 })
 
-it('reads the templates again after a read that failed', async () => {
+it('reloads templates after a failed read', async () => {
   const store = await openStore()
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
   vi.spyOn(store, 'range').mockImplementationOnce(() => {
@@ -119,7 +119,7 @@ it('reads the templates again after a read that failed', async () => {
   expect(await templates.all()).toEqual([])
 })
 
-it('a public template does not decide what the job of another member costs', async () => {
+it('strips cost settings from the public template of another member', async () => {
   const templates = new Templates(await openStore(), clock, { sealedIn: (_, template) => template })
   const config = { budget: '1000', maxPrice: '1000', replicas: 7, taskTimeout: 60 }
   await templates.set('eve', { id: 'words', app: 'words', isPublic: true, config })
@@ -127,14 +127,14 @@ it('a public template does not decide what the job of another member costs', asy
   expect((await templates.get('eve', 'words')).config).toEqual(config)
 })
 
-it('others get no copy of made-up fields of a public template, as a number among them takes 38 KiB', async () => {
+it('strips unknown fields from a public template for other users', async () => {
   const templates = new Templates(await openStore(), clock, { sealedIn: (_, template) => template })
   const own = await templates.set('eve', { id: 'a', app: 'a', isPublic: true, 3200: 0 })
   expect(await templates.get('zoe', 'a')).toEqual({ ...own, 3200: undefined })
   expect(await templates.get('eve', 'a')).toEqual(own)
 })
 
-it('jobs that have ended count, too, until they are deleted', () => {
+it('counts finished jobs against the quota until they are deleted', () => {
   const jobs = new JobList({
     get: () => undefined,
     has: () => true,
@@ -152,7 +152,7 @@ it('jobs that have ended count, too, until they are deleted', () => {
   jobs.requireRoom(order(10_000, 'zoe'))
 })
 
-it('the jobs of all members together leave memory, for the coordinator and for the next member', () => {
+it('caps the job memory of all members, with a reserve for new ones', () => {
   const jobs = new JobList({ has: () => false } as unknown as JobAccess)
   const order = (id: string, user: string, jobBytes = 0) => ({ id, user, jobBytes }) as unknown as Order
   jobs.put(order('a', 'local', 900e6))
@@ -165,7 +165,7 @@ it('the jobs of all members together leave memory, for the coordinator and for t
   jobs.requireRoom(order('e', 'zoe'), 1e9)
 })
 
-it('many small things in a job count by the memory that they take, not by their text', () => {
+it('charges a job for its heap size rather than its JSON length', () => {
   const jobs = new JobList({ get: () => undefined, has: () => false, record: () => undefined } as unknown as JobAccess)
   const order = (i: number) => {
     const params = { app: { all: Array.from({ length: 500_000 }, () => ({})) } }

@@ -14,7 +14,7 @@ import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { folder } from '../support/folder.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 
-it("a stranger's server that has the input is not shown the key that the job has for its bucket", async () => {
+it('does not send bucket credentials to an HTTP source', async () => {
   const shown: string[] = []
   const server = createServer(({ headers: { authorization = '' } }, response) => {
     shown.push(Buffer.from(authorization.replace('Basic ', ''), 'base64').toString())
@@ -52,7 +52,7 @@ it.each([
   ['C:\\logs\\a.csv', 'a.csv'],
   ['a/..', 'data.bin'],
   ['', 'data.bin']
-])('an upload that is called "%s" comes to engines as %s', async (name, path) => {
+])('passes an upload named "%s" to engines as %s', async (name, path) => {
   const places = new Places({ uploads: new Uploads(await folder()) } as ConstructorParameters<typeof Places>[0])
   const job = { id: 'j-abcdefghijklmnop', user: 'eve' }
   const { store } = await places.open(job, { dataSourceDescriptor: 'file', params: { name } })
@@ -62,7 +62,7 @@ it.each([
 it.each([
   ['NS_E_SECRET', { bucketName: 'data', sealedKey: 'made up' }],
   ['NS_E_CONFIG', { bucketName: '..', secretKey: 'YWJj' }]
-])('a made-up place is refused with %s, and is no defect of the coordinator', async (code, params) => {
+])('rejects a forged location with %s instead of an internal error', async (code, params) => {
   const connections = openConnections(false)
   onTestFinished(connections.close)
   const context = { key: new ServiceKey(randomBytes(32)), connections }

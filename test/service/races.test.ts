@@ -29,10 +29,10 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { folder } from '../support/folder.ts'
 
 const member = (id: string): User => ({ id, name: id, email: '', role: 'member', createdAt: 0 })
-/** All have all content here. */
+/** Grants every user access to all content. */
 const rights = new ContentRights({ isOf: async () => true }, async () => [])
 
-it('somebody who is shut out cannot get in again by a change of their own at the same time', async () => {
+it('keeps a user disabled despite a concurrent profile update', async () => {
   const store = await openPlainStore(await folder())
   onTestFinished(async () => {
     await store.close()
@@ -48,7 +48,7 @@ it('somebody who is shut out cannot get in again by a change of their own at the
   expect(people.user('eve')).toMatchObject({ disabled: true, role: 'member', email: 'eve@example.org' })
 })
 
-it('many sign-ins of one user are one write, as all others and the order to shut her out would wait for each', async () => {
+it('coalesces concurrent sign-ins of a user into one write', async () => {
   const { store } = await openParts()
   const people = await People.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
   await people.addUser(member('eve'))
@@ -60,7 +60,7 @@ it('many sign-ins of one user are one write, as all others and the order to shut
   expect(batch).toHaveBeenCalledTimes(2)
 })
 
-it('browsers of one user that sign in together end each old session once, and not all of them each', async () => {
+it('evicts each old session once under concurrent sign-ins', async () => {
   const { store } = await openParts()
   const sessions = await Sessions.open({ store, clock, random })
   const batch = vi.spyOn(store, 'batch')
@@ -69,7 +69,7 @@ it('browsers of one user that sign in together end each old session once, and no
   expect(Math.max(...batch.mock.calls.map(([writes]) => writes.length))).toBe(2)
 })
 
-it('a job has the block that was checked, also when its author gives the tag to another one meanwhile', async () => {
+it('pins the checked block when its tag is reassigned (TOCTOU)', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     await bench.close()
@@ -92,18 +92,18 @@ it('a job has the block that was checked, also when its author gives the tag to 
   await expect(catalog.resolve(member('zoe'), 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
 })
 
-it('a job has no block that was pushed while its name was looked up, with rights that nobody checked', async () => {
+it('does not resolve to an unchecked block pushed during the lookup', async () => {
   const { bench, store } = await openParts()
   const { blocks } = bench.io
   const catalog = new Catalog(store, clock, blocks, rights)
   const owner: User = { ...member('local'), role: 'admin' }
-  // a name that is handed on as it is could mean a block of anybody a moment later
+  // An unresolved name could refer to anyone's block a moment later.
   await expect(catalog.resolve(owner, 'tool', 'app')).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
 
   const file = await bench.put('pass')
   const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: { secrets: ['API_KEY'] } }
   let pushing: Promise<unknown> | undefined
-  // the owners of blocks are read by now, and the blocks themselves not yet
+  // At this point the owners have been read but the blocks have not.
   vi.spyOn(blocks, 'list').mockImplementationOnce(async () => {
     pushing = catalog.push(member('eve'), { manifest, files: [file], register: true })
     await Promise.race([pushing, delay(500)])
@@ -113,7 +113,7 @@ it('a job has no block that was pushed while its name was looked up, with rights
   await pushing
 })
 
-it('a name is of one user, also when another pushes a block of that name at the same time', async () => {
+it('gives a block name to one user under concurrent pushes', async () => {
   const { bench, store } = await openParts()
   const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
@@ -124,13 +124,13 @@ it('a name is of one user, also when another pushes a block of that name at the 
       ...(paramsSchema === undefined ? {} : { paramsSchema: paramsSchema as Record<string, unknown> }),
       register: true
     })
-  // to check a schema takes longer than the push of the other
+  // Schema validation makes the first push finish last.
   const results = await Promise.allSettled([push('eve', '9.0', { type: 'object' }), push('zoe', '1.0')])
   expect(results.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
   expect((await catalog.list({ ...member('ada'), role: 'admin' })).map(({ owner }) => owner)).toEqual(['zoe'])
 })
 
-it('an app that the owner pushes is not taken for one of a member that had its name before', async () => {
+it('rejects a push by the owner that a higher version of a member would shadow', async () => {
   const { bench, store } = await openParts()
   const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
@@ -143,7 +143,7 @@ it('an app that the owner pushes is not taken for one of a member that had its n
     })
   await push(member('eve'), '9.9')
   await expect(push(owner, '1.0')).rejects.toMatchObject({ code: 'NS_E_BLOCK_EXISTS' })
-  // eve can switch it on again at any time
+  // Eve can reactivate it at any time.
   await catalog.setActive(member('eve'), 'tool@9.9', false)
   await expect(push(owner, '1.0')).rejects.toMatchObject({ code: 'NS_E_BLOCK_EXISTS' })
   const { hash } = await push(owner, '10.0')
@@ -164,7 +164,7 @@ async function withPublicAppOfEve() {
   return { catalog, blocks, push }
 }
 
-it("an app that takes the tag of a member's is not public because theirs was", async () => {
+it('does not inherit public visibility when taking over the tag of a member', async () => {
   const { catalog, push } = await withPublicAppOfEve()
   await push(member('eve'))
   expect(await catalog.list(member('zoe'))).toHaveLength(1)
@@ -172,9 +172,9 @@ it("an app that takes the tag of a member's is not public because theirs was", a
   expect(await catalog.list(member('zoe'))).toEqual([])
 })
 
-it("an app that takes the tag of a member's is not shown to them by a list that was begun before", async () => {
+it('does not leak a replacement app to a concurrent listing by the previous owner', async () => {
   const { catalog, blocks, push } = await withPublicAppOfEve()
-  // the owners of blocks are read by now, and the blocks themselves not yet
+  // At this point the owners have been read but the blocks have not.
   vi.spyOn(blocks, 'list').mockImplementationOnce(async () => {
     await push({ ...member('local'), role: 'admin' })
     return await blocks.list()
@@ -182,7 +182,7 @@ it("an app that takes the tag of a member's is not shown to them by a list that 
   expect(await catalog.list(member('eve'))).toEqual([])
 })
 
-it('a message that was made while its webhook was removed goes too', async () => {
+it('deletes an orphaned delivery of a removed webhook', async () => {
   const { store, jobs, parts, log } = await openParts()
   const left = { id: 'msg_1', webhookId: 'wh_1', seq: 1, body: '{}', madeAt: clock.now(), failures: 0, nextAt: 0 }
   await store.batch([DELIVERIES.put(['wh_1', 1], left)])
@@ -195,7 +195,7 @@ it('a message that was made while its webhook was removed goes too', async () =>
   })
 })
 
-it('an upload stays over a restart until its job has it, and no longer', async () => {
+it('keeps an upload across a restart only until its job has ingested it', async () => {
   const { store, jobs, parts, bench } = await openParts()
   const { uploads } = parts
   const { signal } = new AbortController()
@@ -209,7 +209,7 @@ it('an upload stays over a restart until its job has it, and no longer', async (
   expect(ids.map(id => orders.wantsUpload(id))).toEqual([true, false, false])
 })
 
-it("an app of a member that asks for the network does not reach what is near the owner's machines", async () => {
+it('restricts the egress of member jobs to the internet', async () => {
   const { bench } = await openParts()
   const file = await bench.put('pass')
   const manifest = { ...MANIFEST, entrypoint: file.path, platform_config: { network: 'egress' as const } }
@@ -221,7 +221,7 @@ it("an app of a member that asks for the network does not reach what is near the
   expect([await networkOf('local'), await networkOf('eve')]).toEqual(['egress', 'internet'])
 })
 
-it("a member's container is refused where it could end the coordinator", async () => {
+it('rejects the container of a member if it could crash the coordinator', async () => {
   const { bench } = await openParts()
   const file = await bench.put('pass')
   const manifest = {
@@ -238,7 +238,7 @@ it("a member's container is refused where it could end the coordinator", async (
   await expect(resolveJobRequest(io, request, { user: 'eve' })).rejects.toThrow(/containers only for its owner/)
 })
 
-it("an app of a member does not reach what the owner's machines reach when the owner runs it", async () => {
+it('forbids other users to run the network-enabled app of a member', async () => {
   const { bench, store } = await openParts()
   const catalog = new Catalog(store, clock, bench.io.blocks, rights)
   const file = await bench.put('pass')
@@ -255,7 +255,7 @@ it("an app of a member does not reach what the owner's machines reach when the o
   expect(await catalog.resolve(owner, await push(owner, 'mine'), 'app')).toMatch(/^sha256:/)
 })
 
-it('an app of an administrator does not get the secrets of a member whose job they start or retry', async () => {
+it('denies member secrets to the app of an administrator who starts or retries the job', async () => {
   const opened = await openParts()
   const { people, catalog, orders } = await openOrders(opened)
   const zoe = await people.addUser({ id: 'zoe', role: 'member' })
@@ -271,7 +271,7 @@ it('an app of an administrator does not get the secrets of a member whose job th
   await expect(orders.retry(ada, failed, { app })).rejects.toMatchObject({ code: 'NS_E_FORBIDDEN' })
 })
 
-it('a job is changed by its user alone, as it has their secrets and rights', async () => {
+it('lets only its owner modify a job, since it runs with their secrets', async () => {
   const { people, orders } = await openOrders(await openParts())
   const ada = await people.addUser({ id: 'ada', role: 'admin' })
   const { order } = await orders.create(people.user('local'), { app: 'tool' })
@@ -281,7 +281,7 @@ it('a job is changed by its user alone, as it has their secrets and rights', asy
   expect((await orders.change(people.user('local'), order.id, { name: 'mine' })).order).toMatchObject({ name: 'mine' })
 })
 
-it('a password in the address of data is locked away, also where no user name is before it', async () => {
+it('seals a URL password that has no user name', async () => {
   const { places } = (await openParts()).parts
   const location = { dataSourceDescriptor: 'url', params: { url: 'https://:password@example.org/file' } }
   expect(JSON.stringify(places.sealed('zoe', location))).not.toContain('password')
@@ -291,7 +291,7 @@ it.each([
   ['url', { url: `https://${'語'.repeat(9000)}` }],
   ['s3', { bucketName: 'data', endpoint: `https://${'語'.repeat(9000)}` }],
   ['gcs', { bucketName: `${'/'.repeat(9000)}a`, secretKey: '{"client_email":"a@b","private_key":"c"}' }]
-])('no place of kind %s is read whose texts are long: megabytes would take hours', async (kind, params) => {
+])('rejects a %s location with oversized strings', async (kind, params) => {
   const { places } = (await openParts()).parts
   const location = { dataSourceDescriptor: kind, params }
   await expect(places.open({ id: '', user: 'eve' }, location)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
@@ -299,7 +299,7 @@ it.each([
 })
 
 it.each(['gcs', 'azure'])(
-  'only the owner names a server for %s, whose library reads answers without end',
+  'allows only the owner a custom %s endpoint, whose SDK reads unbounded responses',
   async kind => {
     const { places, secrets } = (await openParts()).parts
     const open = async (user: string) => {
@@ -319,7 +319,7 @@ it.each(['gcs', 'azure'])(
   }
 )
 
-it('a block that only a draft or a template names is kept for it', async () => {
+it('retains a block that only a draft or template references', async () => {
   const opened = await openParts()
   const { people, templates, orders } = await openOrders(opened)
   const zoe = await people.addUser({ id: 'zoe', role: 'member' })
@@ -329,7 +329,7 @@ it('a block that only a draft or a template names is kept for it', async () => {
   expect(await orders.blocksNamed()).toEqual(new Set([first, second]))
 })
 
-it('a job that begins while it is changed has begun, and counts with what it has in memory', async () => {
+it('keeps the state and memory accounting of a job that starts during an update', async () => {
   const opened = await openParts()
   const { state } = opened.bench.io
   const { people, catalog, orders, list } = await openOrders(opened)
@@ -368,14 +368,14 @@ it('a job that begins while it is changed has begun, and counts with what it has
   expect(retried.order.jobBytes).toBeGreaterThan(100_000)
 })
 
-it('an id is of one user, also while their job waits for something before it begins', async () => {
+it('reserves a job id while its submission is pending', async () => {
   const opened = await openParts()
   const { people, catalog, orders } = await openOrders(opened)
   const eve = await people.addUser({ id: 'eve', role: 'member' })
   const id = jobId('a')
   const take = async (): Promise<unknown> => await orders.create(member('zoe'), { app: 'tool' }, { id })
   let meanwhile: unknown
-  // a registry of her own could keep it waiting until zoe has sent her data
+  // Eve's own registry could stall this until Zoe has uploaded her data.
   vi.spyOn(catalog, 'resolve').mockImplementationOnce(async () => {
     meanwhile = await take().catch((error: unknown) => error)
     throw new Error('no image')
@@ -385,7 +385,7 @@ it('an id is of one user, also while their job waits for something before it beg
   await expect(take()).resolves.toMatchObject({ order: { user: 'zoe' } })
 })
 
-it('a job does not begin when its record would take the last of the disk', async () => {
+it('does not start a job whose record would use the disk reserve', async () => {
   const opened = await openParts()
   const { people, catalog, orders } = await openOrders(opened)
   const zoe = await people.addUser({ id: 'zoe', role: 'member' })

@@ -14,7 +14,7 @@ async function submission(bench: Bench) {
   return { ...spec, source: [], app, partitioner: 'passthrough', assembler: 'passthrough' }
 }
 
-/** Submits a job whose checks take so long that something else happens meanwhile. */
+/** Submits a job and runs `meanwhile` during its validation. */
 async function submitLate(meanwhile: (bench: Bench) => Promise<unknown>) {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
@@ -30,13 +30,13 @@ async function submitLate(meanwhile: (bench: Bench) => Promise<unknown>) {
   return { answer, request }
 }
 
-it('a job does not begin when another with its id came and went while it was checked', async () => {
+it('rejects a job whose id was used and removed during validation', async () => {
   const { answer, request } = await submitLate(async ({ io }) => await io.store.batch([REMOVED.put(ID, 0)]))
   expect(request).not.toHaveBeenCalled()
   expect(answer).toMatchObject({ code: 'NS_E_JOB_STATE' })
 })
 
-it('nor when the removal of the other is still being written', async () => {
+it('rejects a job whose id has an unflushed removal', async () => {
   const { answer, request } = await submitLate(async ({ io }) =>
     Object.assign(io, { flushed: async () => await io.store.batch([REMOVED.put(ID, 0)]) })
   )
@@ -44,13 +44,13 @@ it('nor when the removal of the other is still being written', async () => {
   expect(answer).toMatchObject({ code: 'NS_E_JOB_STATE' })
 })
 
-it('a job that has come meanwhile is not asked for again, as its removal could be next', async () => {
+it('does not resubmit a job that appeared during validation', async () => {
   const { answer, request } = await submitLate(async bench => await bench.job(ID, 'FAILED'))
   expect(request).not.toHaveBeenCalled()
   expect(answer).toMatchObject({ id: ID })
 })
 
-it('two jobs with one id take turns, as one could come and go while the id of the other is looked up', async () => {
+it('serializes submissions with the same id', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const request = vi.fn(async () => await bench.job(ID, 'FAILED'))

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { Uploads } from '../../src/server/service/uploads.ts'
 import { folder } from '../support/folder.ts'
 
-it('an upload that begins as its draft is deleted writes nothing into the next job with that id', async () => {
+it('keeps an upload for a deleted draft out of the next job with that id', async () => {
   const uploads = new Uploads(await folder())
   const [id, { signal }] = ['j-abcdefghijklmnop', new AbortController()]
   const [held, other] = [new PassThrough(), Readable.from([Buffer.from('text')])]

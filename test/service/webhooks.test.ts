@@ -14,7 +14,7 @@ import { openPlainStore } from '../support/plain-store.ts'
 
 const MIB = 2 ** 20
 
-it('messages go with their webhook, also while those of another one wait for a slow server', async () => {
+it('frees the deliveries of a removed webhook while another is blocked', async () => {
   const unanswered: ServerResponse[] = []
   const { connections, endpoint: url } = await startService((_, response) => unanswered.push(response))
   const store = await openPlainStore(await folder())
@@ -64,7 +64,7 @@ it('schedules the next attempt after Retry-After', async () => {
   await expect.poll(nextAt, { timeout: 20_000 }).toBeGreaterThanOrEqual(madeAt + 7_200_000)
 })
 
-it('few long messages wait for a webhook: they outlast their jobs, and each start reads all of them', async () => {
+it('bounds the bytes queued per webhook', async () => {
   const { connections, endpoint: url } = await startService(() => undefined)
   const store = await openPlainStore(await folder())
   const key = new ServiceKey(randomBytes(32))

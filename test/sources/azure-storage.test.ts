@@ -13,7 +13,7 @@ async function storeAt(endpoint: string, connections: Connections): Promise<Remo
 }
 
 it.each(['stopped', 'refused before it is read'])(
-  'an upload that is %s keeps no connection, and with it no part in memory',
+  'closes the connection of an upload that is %s',
   async end => {
     const stop = new AbortController()
     const { server, connections, endpoint } = await startService((request, response) => {
@@ -32,14 +32,14 @@ it.each(['stopped', 'refused before it is read'])(
   20_000
 )
 
-it('asks by the connections of the coordinator, which check addresses and end when they are idle', async () => {
+it('uses the guarded HTTP agent', async () => {
   const { connections, endpoint } = await startService((_, response) => response.writeHead(200).end())
   const dial = vi.spyOn(connections.httpAgent, 'createConnection')
   await (await storeAt(endpoint, connections)).list(deadline(10_000))
   expect(dial).toHaveBeenCalledOnce()
 })
 
-it('lists in short pages: the library takes many seconds for a full one of long names', async () => {
+it('lists in small pages, since the SDK parses large ones slowly', async () => {
   const pages: number[] = []
   const { connections, endpoint } = await startService(({ method, url = '' }, response) => {
     if (method === 'HEAD') return void response.writeHead(404).end()

@@ -9,11 +9,11 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { ownCertificate } from '../support/certificate.ts'
 
-/** More than the system takes for a server that does not read. */
+/** Larger than the kernel's socket buffers. */
 const BODY = Buffer.alloc(16 * 1024 ** 2)
 
 it.runIf(process.platform === 'linux').each(['a bucket', 'a bucket with TLS', 'a webhook'])(
-  'the system keeps nothing for %s that answers, and reads no more',
+  'frees the kernel buffers for %s that responds and stops reading',
   async kind => {
     const [connections, pem] = [openConnections(true), ownCertificate()]
     onTestFinished(connections.close)

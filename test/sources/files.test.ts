@@ -25,7 +25,7 @@ const spooled = async (): Promise<string[]> =>
   (await readdir(tmpdir())).filter(name => name.startsWith('nightshift-stdin-'))
 
 describe('openSource', () => {
-  it('reads one file under its own name, in any range, again and again', async () => {
+  it('reads arbitrary ranges of a single file repeatedly', async () => {
     const dir = await folder({ 'in.txt': 'hello world' })
     const { files, close } = await openSource(join(dir, 'in.txt'))
     expect(await contents(files)).toEqual([['in.txt', 'hello world']])
@@ -37,7 +37,7 @@ describe('openSource', () => {
     await close()
   })
 
-  it('reads all files below a folder, ordered by path, without what file managers leave', async () => {
+  it('reads a directory recursively in path order, skipping file manager metadata', async () => {
     const data = { 'b.txt': 'B', 'a/z': 'Z', 'a/b/c': 'C', 'a.txt': 'A', '.hidden': 'H' }
     const dir = await folder({ ...data, '.DS_Store': 'x', 'a/Thumbs.db': 'x' })
     const { files } = await openSource(dir)
@@ -78,7 +78,7 @@ describe('openSource', () => {
     expect(await spooled()).toEqual(before)
   })
 
-  it('says what is wrong with an input', async () => {
+  it('explains why an input is unreadable', async () => {
     const dir = await folder({ 'full/a': '' })
     await mkdir(join(dir, 'empty'))
     await mkdir(join(dir, 'leaky'))

@@ -10,7 +10,7 @@ import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-s
 import type { RemoteFile } from '../../src/data/sources/store-types.ts'
 import { startService } from './service.ts'
 
-/** The one file of a service that answers so when it is asked for the content. */
+/** The only file of a fake service that handles downloads with `answer`. */
 async function fileAt(answer: RequestListener, metadata = {}): Promise<RemoteFile> {
   const { connections, endpoint } = await startService((request, response) => {
     if (request.url?.includes('alt=media') === true) answer(request, response)
@@ -24,7 +24,7 @@ async function fileAt(answer: RequestListener, metadata = {}): Promise<RemoteFil
   return (await store.list(deadline(10_000)))[0] as RemoteFile
 }
 
-it('reads the version that was listed, from the byte that is named', async () => {
+it('reads the listed generation from an offset', async () => {
   const file = await fileAt(({ url, headers }, response) => response.writeHead(206).end(`${url} ${headers.range}`))
   expect(await text(file.open(2, deadline(10_000)))).toBe(
     '/storage/v1/b/data/o/in%2Fa%20b?alt=media&generation=7 bytes=2-'
@@ -42,7 +42,7 @@ it.each([true, false])('reads and resumes a gzip-encoded object; served compress
   expect(await text(file.open(1001, deadline(10_000)))).toBe(content.slice(1001))
 })
 
-it('a refusal that breaks off ends the read, and not the process', async () => {
+it('handles a truncated error response without an unhandled rejection', async () => {
   const unheard = vi.fn()
   process.on('unhandledRejection', unheard)
   onTestFinished(() => void process.off('unhandledRejection', unheard))
@@ -55,7 +55,7 @@ it('a refusal that breaks off ends the read, and not the process', async () => {
   expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
 })
 
-it('lists only what it needs of files: with the notes of their owner a page can have 50 MB', async () => {
+it('lists only the required fields, since metadata can inflate a page to 50 MB', async () => {
   const asked: (string | null)[] = []
   const { connections, endpoint } = await startService(({ url = '' }, response) => {
     const query = new URL(url, endpoint).searchParams
@@ -70,7 +70,7 @@ it('lists only what it needs of files: with the notes of their owner a page can 
   expect(asked).toEqual(Array(2).fill('items(name,size,generation,contentEncoding),nextPageToken'))
 })
 
-it.each(['.', '..'])('asks for no file %j: its address would be that of the bucket, or its whole list', async path => {
+it.each(['.', '..'])('does not request the object %j, whose URL would resolve to the bucket', async path => {
   const asked: (string | null)[] = []
   const { connections, endpoint } = await startService(({ url = '' }, response) => {
     asked.push(new URL(url, endpoint).searchParams.get('fields'))
@@ -91,14 +91,14 @@ async function openWithKey(key: string | Buffer, bucket = 'data'): Promise<strin
   return 'opened'
 }
 
-/** The key with numbers of these lengths in bytes in place of its own. */
+/** The RSA key with components replaced by values of these byte lengths. */
 function keyWith(lengths: Readonly<Record<string, number>>): string | Buffer {
   const numbers = Object.entries(lengths).map(([name, bytes]) => [name, Buffer.alloc(bytes, 255).toString('base64url')])
   const key = { ...privateKey.export({ format: 'jwk' }), ...Object.fromEntries(numbers) } as JsonWebKey
   return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' })
 }
 
-it('takes RSA keys up to 4096 bits, in both of their forms', async () => {
+it('accepts RSA keys of up to 4096 bits in PKCS#1 and PKCS#8', async () => {
   expect(await openWithKey(privateKey.export({ type: 'pkcs1', format: 'pem' }))).toBe('opened')
   expect(await openWithKey(keyWith({ n: 512, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }))).toBe('opened')
 })
@@ -108,18 +108,18 @@ it.each([
   ['a long public exponent', keyWith({ e: 1000 })],
   ['a long factor', keyWith({ p: 700, dp: 700 })],
   ['another method', generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })]
-])('takes no short key with %s: one signature could stop the coordinator for seconds', async (_, key) => {
+])('rejects a key with %s, since signing could block for seconds', async (_, key) => {
   await expect(openWithKey(key)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
 it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(
-  'takes no %j for a bucket: a file of any size would be read as its list',
+  'rejects URL injection through the bucket name %j',
   async bucket => {
     await expect(openWithKey(keyWith({}), bucket)).rejects.toThrow('is no name of a bucket')
   }
 )
 
-it('puts the project of an account into no name: a few kilobytes would become hundreds of megabytes', async () => {
+it('does not expand {{projectId}} in names, which could exhaust memory', async () => {
   const asked: string[] = []
   const { connections, endpoint } = await startService((request, response) => {
     asked.push(request.url ?? '')
@@ -132,7 +132,7 @@ it('puts the project of an account into no name: a few kilobytes would become hu
   expect(asked.join()).not.toContain('endless')
 })
 
-it('ends the request for a part with its upload: on a slow line those of stopped ones would fill the memory', async () => {
+it('aborts the part request when its upload is aborted', async () => {
   const stop = new AbortController()
   let part: IncomingMessage | undefined
   const { connections, endpoint } = await startService((request, response) => {
@@ -147,7 +147,7 @@ it('ends the request for a part with its upload: on a slow line those of stopped
   await vi.waitFor(() => expect(part?.socket.destroyed).toBe(true), 4000)
 })
 
-it('takes no name with half of a character: its list would never end, nor would the coordinator', () => {
+it('rejects a name with a lone surrogate, which would hang the listing', () => {
   const placeAt = (name: string) =>
     placeOf({ dataSourceDescriptor: 'gcs', params: { bucketName: 'data', name } }, undefined)
   expect(() => placeAt('\ud83d*')).toThrow('no valid text')

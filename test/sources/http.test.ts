@@ -12,7 +12,7 @@ const CONTENT = Buffer.from(Array.from({ length: 200_000 }, (_, i) => i % 251))
 const HALF = CONTENT.length / 2
 const signal = new AbortController().signal
 
-describe('files by HTTP', () => {
+describe('the HTTP source', () => {
   let server: Server
   let url: string
   let answer: (request: IncomingMessage, response: ServerResponse) => void
@@ -50,7 +50,7 @@ describe('files by HTTP', () => {
     return { file, data: await bytesOf(readRemoteFile(file!, signal)) }
   }
 
-  /** Sends the content in two halves, with a break between them. */
+  /** Drops the connection halfway and completes the content on the retry. */
   const breaking =
     ({ ranges = true, headers = () => ({ etag: '"1"' }) as Record<string, string> }) =>
     ({ headers: { range } }: IncomingMessage, response: ServerResponse): void => {
@@ -59,12 +59,12 @@ describe('files by HTTP', () => {
       const isLast = range !== undefined
       response.write(CONTENT.subarray(start, isLast ? undefined : HALF), () => {
         if (isLast) response.end()
-        // what is written must have left before the line breaks
+        // Let the written data leave before dropping the connection.
         else setTimeout(() => response.destroy(), 20)
       })
     }
 
-  it('follows redirects, and names the file as its server does', async () => {
+  it('follows redirects and uses the file name from the server', async () => {
     answer = ({ url: path }, response) => {
       if (path === '/old') response.writeHead(302, { location: '/new/day%20one.bin?x=1' }).end()
       else response.end(CONTENT)
@@ -77,7 +77,7 @@ describe('files by HTTP', () => {
     expect((await fetched('/x')).file?.path).toBe('märz.csv')
   })
 
-  it('sends a name and password, but to no other server', async () => {
+  it('sends basic auth but drops it on a cross-origin redirect', async () => {
     answer = ({ url: path, headers: { host } }, response) => {
       if (path === '/moved')
         response.writeHead(302, { location: `http://localhost:${host?.split(':')[1] ?? ''}/there` }).end()
@@ -89,7 +89,7 @@ describe('files by HTTP', () => {
     expect(sent).toContainEqual(['/there', undefined])
   })
 
-  it('goes on where the line broke, also when the server has no ranges', async () => {
+  it('resumes an interrupted download with or without range support', async () => {
     answer = breaking({})
     expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
     expect(requests.at(-1)?.headers).toMatchObject({ range: `bytes=${HALF}-`, 'if-range': '"1"' })
@@ -97,7 +97,7 @@ describe('files by HTTP', () => {
     expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
   })
 
-  it('refuses a file that changed while it was read, and one of which nobody can say', async () => {
+  it('refuses to resume a file that changed or has no validator', async () => {
     let version = 0
     answer = breaking({ ranges: false, headers: () => ({ etag: `"${version++}"` }) })
     await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
@@ -105,7 +105,7 @@ describe('files by HTTP', () => {
     await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
   })
 
-  it('reads a file whose length is not said', async () => {
+  it('reads a file without Content-Length', async () => {
     answer = (_, response) => {
       response.write(CONTENT)
       response.end()
@@ -115,7 +115,7 @@ describe('files by HTTP', () => {
     expect(data.equals(CONTENT)).toBe(true)
   })
 
-  it('says why there is no file, without the secrets of an address', async () => {
+  it('reports a missing file without leaking the query string', async () => {
     answer = (_, response) => response.writeHead(404).end('no')
     await expect(fetched('/a?token=hidden')).rejects.toMatchObject({
       code: 'NS_E_INPUT_UNREADABLE',
@@ -123,7 +123,7 @@ describe('files by HTTP', () => {
     })
   })
 
-  it('leaves no connection open that a server would keep for good', async () => {
+  it('closes idle connections despite a long keep-alive', async () => {
     answer = (_, response) => response.writeHead(200, { 'keep-alive': 'timeout=600', 'content-length': 1 }).end('a')
     const left = new Set<Socket>()
     server.keepAliveTimeout = 0
@@ -140,7 +140,7 @@ describe('files by HTTP', () => {
     await vi.waitFor(() => expect(left.size).toBe(0), 10_000)
   })
 
-  it('never enters the inner network of the coordinator, however its address is written', async () => {
+  it('blocks private addresses in any notation (SSRF)', async () => {
     const { port } = new URL(url)
     const refused = { code: 'NS_E_INPUT_UNREADABLE', message: /inside the coordinator's own network/ }
     const hosts = [
@@ -171,12 +171,12 @@ describe('files by HTTP', () => {
       '64:ff9b:1::a00:1',
       '::ffff:0:a00:1',
       'fec0::1',
-      // also those of this machine that anybody may know
+      // Includes this machine's public addresses.
       ...Object.values(os.networkInterfaces()).flatMap(found => (found ?? []).map(({ address }) => address))
     ])
       expect(isInnerAddress(ip), ip).toBe(true)
     for (const ip of ['93.184.216.34', '2606:4700::1111', '::ffff:8.8.8.8']) expect(isInnerAddress(ip), ip).toBe(false)
-    // machines beside this one may have public addresses, and a firewall before them
+    // Neighbours may have public addresses behind a firewall.
     const [own] = os.networkInterfaces()['lo'] ?? Object.values(os.networkInterfaces())[0] ?? []
     const eth0 = [
       { ...own, address: '2606:4700::1', family: 'IPv6', internal: false },
@@ -190,7 +190,7 @@ describe('files by HTTP', () => {
     expect(found).toEqual([true, false, true, false])
   })
 
-  it('are read from the internet where a tunnel calls all of it its network', () => {
+  it('does not treat the whole internet as private for a /0 tunnel interface', () => {
     const tun0 = [{ address: '25.1.2.3', cidr: '25.1.2.3/0', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ tun0 })
     syncBuiltinESMExports()

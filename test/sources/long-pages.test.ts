@@ -26,11 +26,11 @@ it.each<[string, (endpoint: string) => Place, string]>([
     },
     `<EnumerationResults><Blobs>${BLOBS}</Blobs></EnumerationResults>`
   ]
-])('long pages of %s that come together leave the process to other work between them', async (_, placeAt, page) => {
+])('yields to the event loop between large concurrent %s listing pages', async (_, placeAt, page) => {
   const held: ServerResponse[] = []
   const { connections, endpoint } = await startService((_, response) => {
     if (held.push(response) < LISTS) return
-    // a refusal ends its list right after it was parsed, and no later wait can stagger the ends
+    // An error ends the listing right after parsing, so no later wait can stagger the completions.
     for (const it of held) it.writeHead(403, { 'content-type': 'application/xml' }).end(page)
   })
   let ticks = 0
@@ -46,7 +46,7 @@ it.each<[string, (endpoint: string) => Place, string]>([
   expect(new Set(endedAt).size).toBeGreaterThan(LISTS / 2)
 })
 
-it('a page that is not wanted any more leaves the line at once, and is not parsed', async () => {
+it('removes an aborted page from the parse queue', async () => {
   const stop = new AbortController()
   const order: string[] = []
   const turns = [undefined, undefined, stop.signal].map(async (signal, i) => {

@@ -7,7 +7,7 @@ import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { addressesOfName } from '../../src/util/http/name-lookup.ts'
 
-/** Has the system wait for name servers until the test ends. Returns what it was asked. */
+/** Makes getaddrinfo hang until the test ends. Returns the requested names. */
 function silenceSystem(): readonly string[] {
   const asked: string[] = []
   const waiting: (() => void)[] = []
@@ -35,19 +35,19 @@ function lister(allowInner: boolean): (name: string) => Promise<unknown> {
   return async name => await openHttp({ kind: 'http', url: `http://${name}/a` }, connections).list(deadline(5000))
 }
 
-it('names whose servers are silent keep no other from being looked up, and checked', async () => {
+it('resolves and checks names while another lookup hangs', async () => {
   const asked = silenceSystem()
   const [guarded, open] = [lister(false), lister(true)]
   void open('silent.example').catch(() => undefined)
   await vi.waitFor(() => expect(asked).toEqual(['silent.example']))
   const isInner = new RegistryClient('registry.example').isInner()
   await expect.soft(guarded('data.example')).rejects.toThrow("data.example is an address inside the coordinator's own")
-  // the system would keep each of them in its one line, long after its caller has gone
+  // getaddrinfo calls share one queue and cannot be cancelled.
   expect(asked).toEqual(['silent.example'])
   expect(await isInner).toBe(true)
 })
 
-it('takes a few addresses of a name that has thousands: to check and try all would stop the node', async () => {
+it('caps the number of addresses per name', async () => {
   silenceSystem()
   const many = Array.from({ length: 4000 }, (_, i) => `203.0.${i >> 8}.${i & 255}`)
   const found = [...many.map(address => ({ address, family: 4 })), { address: '2001:db8::1', family: 6 }]

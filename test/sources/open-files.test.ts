@@ -5,11 +5,11 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { startService } from './service.ts'
 
-it('gives up a connection that is not made yet with its request: a member could leave thousands', async () => {
+it('closes a pending connection when its request is aborted', async () => {
   const { connections, server, endpoint } = await startService()
-  // it never answers the greeting of TLS
+  // Never respond to the TLS ClientHello.
   server.removeAllListeners('connection')
-  // so the time limit of the handshake cannot end it
+  // Keep the handshake timeout from closing it.
   vi.useFakeTimers({ toFake: ['setTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   const store = await openRemoteStore({ kind: 'http', url: endpoint.replace('http', 'https') }, connections)
@@ -23,10 +23,8 @@ it('gives up a connection that is not made yet with its request: a member could 
   accepted.destroy()
 })
 
-it.runIf(process.platform === 'linux')(
-  'leaves descriptors to a node that has few: it waits when its database gets none',
-  () => {
-    const program = `
+it.runIf(process.platform === 'linux')('refuses outbound connections when file descriptors run low', () => {
+  const program = `
       import { closeSync, openSync } from 'node:fs'
       import { get } from 'node:http'
       import { fetch } from 'undici'
@@ -42,8 +40,7 @@ it.runIf(process.platform === 'linux')(
       const short = await ask()
       taken.forEach(file => closeSync(file))
       process.stdout.write(JSON.stringify([short, await ask()]))`
-    const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
-    const said = execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })
-    expect(JSON.parse(said)).toEqual([Array(3).fill('too many'), Array(3).fill('ECONNREFUSED')])
-  }
-)
+  const line = 'ulimit -n 1024; exec "$0" --import tsx --input-type=module -e "$1"'
+  const said = execFileSync('sh', ['-c', line, process.execPath, program], { encoding: 'utf8' })
+  expect(JSON.parse(said)).toEqual([Array(3).fill('too many'), Array(3).fill('ECONNREFUSED')])
+})

@@ -23,7 +23,7 @@ const ADDRESSES: Record<string, string> = { 'public.test': '203.0.113.7', 'inner
 
 beforeEach(() => {
   for (const name of Object.keys(process.env)) if (/_proxy$/i.test(name)) vi.stubEnv(name, undefined)
-  // a lookup with hints is for a direct connection, which no test here may make
+  // A lookup with hints is for a direct connection, which no test here may make.
   vi.spyOn(dns.promises, 'lookup').mockImplementation((async (name: string, options: object) => {
     if (ADDRESSES[name] === undefined || 'hints' in options) throw new Error('unknown name')
     return [{ address: ADDRESSES[name], family: 4 }]
@@ -31,7 +31,7 @@ beforeEach(() => {
 })
 afterEach(() => void vi.unstubAllEnvs())
 
-/** A proxy that wants a login, and leads every tunnel to a server of this test. */
+/** A proxy that requires authentication and routes every tunnel to a test server. */
 async function startProxy(password = 'p%40ss') {
   const asked: string[] = []
   const serve: RequestListener = ({ url = '' }, response) => {
@@ -90,7 +90,7 @@ it.each([
   expect([...new Set(proxy.asked)]).toEqual([request])
 })
 
-it('asks the proxy for no inner address, and for no name that cannot be checked', async () => {
+it('does not proxy private addresses or unresolvable names', async () => {
   const { asked, guarded, port } = await startProxy()
   for (const place of [web, s3]) {
     for (const origin of ['http://inner.test', 'https://inner.test', 'http://127.0.0.1'])
@@ -100,7 +100,7 @@ it('asks the proxy for no inner address, and for no name that cannot be checked'
   expect(asked).toEqual([])
 })
 
-it('posts as webhooks do, and checks the certificate behind the tunnel', async () => {
+it('tunnels a webhook POST and verifies the certificate', async () => {
   const { connections, guarded } = await startProxy()
   const post = async ({ dispatcher }: Connections) =>
     await fetch('https://public.test', { method: 'POST', body: '{}', dispatcher })
@@ -109,7 +109,7 @@ it('posts as webhooks do, and checks the certificate behind the tunnel', async (
   await expect(post(connections)).rejects.toMatchObject({ cause: { code: 'DEPTH_ZERO_SELF_SIGNED_CERT' } })
 })
 
-it.each(['https', 'http'])('names a wrong proxy login for %s', async scheme => {
+it.each(['https', 'http'])('reports wrong proxy credentials for %s', async scheme => {
   const { connections } = await startProxy('wrong')
   await expect(read(web(`${scheme}://far.test`), connections)).rejects.toMatchObject({
     code: 'NS_E_UNREACHABLE',
@@ -117,7 +117,7 @@ it.each(['https', 'http'])('names a wrong proxy login for %s', async scheme => {
   })
 })
 
-it('pulls from a registry that only the proxy resolves, which counts as inner', async () => {
+it('pulls from a registry that only the proxy resolves, treating it as private', async () => {
   const { asked } = await startProxy()
   const client = new RegistryClient('far.test')
   expect(await text(await client.blob(parseReference('far.test/a'), 'b', deadline(60_000)))).toHaveLength(

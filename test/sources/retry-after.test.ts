@@ -38,7 +38,7 @@ async function startThrottled(seconds: number) {
   return { statuses, list, pull }
 }
 
-it('waits as long as each service asks, without a request meanwhile', async () => {
+it('honours Retry-After for every service', async () => {
   await Promise.all(
     ['url', 's3', 'azure', 'gcs', 'registry'].map(async kind => {
       const { statuses, list, pull } = await startThrottled(kind === 'gcs' ? 4 : 2)
@@ -48,7 +48,7 @@ it('waits as long as each service asks, without a request meanwhile', async () =
   )
 })
 
-it('fails at once where the wait is past the limit', async () => {
+it('fails immediately when Retry-After exceeds the limit', async () => {
   const { statuses, list, pull } = await startThrottled(7200)
   await expect(list('url')).rejects.toMatchObject({
     code: 'NS_E_INPUT_UNREADABLE',
@@ -58,7 +58,7 @@ it('fails at once where the wait is past the limit', async () => {
   expect(statuses).toHaveLength(2)
 })
 
-it("reads a date by the server's clock, and ignores nonsense", () => {
+it('interprets a date by the server clock and ignores invalid values', () => {
   const date = 'Wed, 21 Oct 2015 07:28:00 GMT'
   const values = ['Wed, 21 Oct 2015 07:28:30 GMT', 'Wed, 21 Oct 2015 07:00:00 GMT', 'soon', '-5', undefined]
   expect(values.map(value => retryAfterMs({ date, 'retry-after': value }))).toEqual([30_000, 0, 0, 0, 0])

@@ -16,7 +16,7 @@ import { SLOW } from '../support/full.ts'
 import { heapBytes } from '../support/memory.ts'
 import { startService } from './service.ts'
 
-it('a write to a bucket that does not answer ends when it is told to', async () => {
+it('aborts a write to an unresponsive bucket', async () => {
   const { server, connections, endpoint } = await startService()
   const login = { accessKey: 'key', secretKey: 'secret', params: {} }
   const place = { kind: 's3', bucket: 'data', path: 'out/', region: 'us-east-1', endpoint, login } as const
@@ -28,7 +28,7 @@ it('a write to a bucket that does not answer ends when it is told to', async () 
   await expect(written).rejects.toThrow()
 })
 
-it('writes a part in pieces, as one long write counts as silence, and all of it again at a second try', async () => {
+it('splits a part into small writes to avoid the idle timeout, and resends it on retry', async () => {
   const bodies: Buffer[] = []
   const { connections, endpoint } = await startService((request, response) => {
     void buffer(request).then(body => response.writeHead(bodies.push(body) === 1 ? 503 : 200).end())
@@ -47,7 +47,7 @@ const LONG = 'a'.repeat(60_000)
 it.each([
   ['versions', '', LONG],
   ['names of folders', `${LONG}/`, '']
-])('a bucket cannot fill the memory with long %s', async (_, path, version) => {
+])('rejects a listing with oversized %s', async (_, path, version) => {
   const list: Bucket['list'] = async function* () {
     yield Array.from({ length: 1000 }, (_, i) => ({ key: `${path}${i}`, size: 1, version }))
   }
@@ -58,7 +58,7 @@ it.each([
   await expect(store.list(new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
 })
 
-it.runIf(SLOW)('the name of a file does not keep its page of the list in memory', async () => {
+it.runIf(SLOW)('does not retain a listing page through a file name', async () => {
   let pages = 0
   const { connections, endpoint } = await startService((_, response) => {
     const next = ++pages < 40 ? '<NextContinuationToken>more</NextContinuationToken>' : ''
@@ -77,11 +77,11 @@ it.runIf(SLOW)('the name of a file does not keep its page of the list in memory'
   expect(files).toHaveLength(40)
 })
 
-it('a write that was stopped before its start does not end the process', async () => {
+it('handles a write aborted before it starts without an uncaught exception', async () => {
   const uncaught = vi.fn()
   process.on('uncaughtException', uncaught)
   onTestFinished(() => void process.off('uncaughtException', uncaught))
-  // as one that asks its service something before it reads
+  // Simulates a backend that makes a request before reading the data.
   const write: Bucket['write'] = async (_key, data) => {
     await delay(20)
     await data.toArray()
@@ -95,7 +95,7 @@ it('a write that was stopped before its start does not end the process', async (
   expect(uncaught).not.toHaveBeenCalled()
 })
 
-it('reads no long refusal to its end, as the hundreds of requests of one user could each have one in memory', async () => {
+it('reads only the start of a large error response', async () => {
   const { connections, endpoint } = await startService((_, response) => {
     response.writeHead(403).write(Buffer.alloc(2 ** 20, 'a'))
   })
@@ -108,7 +108,7 @@ it.each([
   ['was stopped', 1, false],
   ['was stopped between its parts', 9 * 2 ** 20, false],
   ['was answered before it was sent', 8 * 2 ** 20, true]
-])('a write that %s leaves no request open, with its data in memory', async (_, size, isHasty) => {
+])('leaves no request open after a write that %s', async (_, size, isHasty) => {
   const stop = new AbortController()
   const sockets: Socket[] = []
   const { connections, endpoint } = await startService((request, response) => {
@@ -124,7 +124,7 @@ it.each([
   await vi.waitFor(() => expect(Object.values(connections.httpAgent.sockets).flat()).toHaveLength(0))
 })
 
-it('ends a connection on which a service goes on after its answer, as each byte would keep it open', async () => {
+it('closes an idle connection that receives unsolicited data', async () => {
   const sockets: Socket[] = []
   const { connections, endpoint } = await startService((request, response) => {
     sockets.push(request.socket)
@@ -149,7 +149,7 @@ it.each([
   ['with a number as an attribute', '<a b="" 1000=""/>', /no XML/],
   ['with one behind what only the library takes for a value', '<a b=x>x1000=""/>', /no XML/],
   ['with one in what only looks like text', '<![cdata[ 1000=""/>', /no XML/]
-])('reads no page of a list %s, as one user can ask for twenty at a time', async (_, filling, why) => {
+])('rejects a listing page %s', async (_, filling, why) => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<ListBucketResult>${filling}</ListBucketResult>`)
   })
@@ -157,7 +157,7 @@ it.each([
   await expect(store.list(deadline(20_000))).rejects.toThrow(why)
 })
 
-it('reads a list with the attributes of real services, and with names of files that look like such', async () => {
+it('accepts real XML attributes and file names that resemble them', async () => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<?xml version='1.0'?>\n<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/" xmlns:a = 'b' >
       <Prefix /><Contents><Key>a 1000="b"</Key></Contents><Contents><Key><![CDATA[c]]></Key></Contents>
@@ -167,7 +167,7 @@ it('reads a list with the attributes of real services, and with names of files t
   expect(await store.list(deadline(20_000))).toMatchObject([{ path: 'a 1000="b"' }, { path: 'c' }])
 })
 
-it.each(['NaN', 'Infinity', '-1'])('believes no size of %s, with which a file would have no end', async size => {
+it.each(['NaN', 'Infinity', '-1'])('rejects a size of %s', async size => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<ListBucketResult><Contents><Key>a</Key><Size>${size}</Size></Contents></ListBucketResult>`)
   })
@@ -175,7 +175,7 @@ it.each(['NaN', 'Infinity', '-1'])('believes no size of %s, with which a file wo
   await expect(store.list(deadline(20_000))).rejects.toThrow(/size that no file has/)
 })
 
-it('sends no long token back that a service gave in pieces, as to sign megabytes takes seconds', async () => {
+it('rejects an oversized continuation token that is split by comments', async () => {
   const token = `<NextContinuationToken>${`${LONG}<!---->`.repeat(2)}</NextContinuationToken>`
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<ListBucketResult>${token}</ListBucketResult>`)
@@ -184,7 +184,7 @@ it('sends no long token back that a service gave in pieces, as to sign megabytes
   await expect(store.list(deadline(20_000))).rejects.toThrow(/very long name or token/)
 })
 
-it('the path of a file does not keep the name of its folder in memory, as its job keeps it for good', async () => {
+it('does not retain the key prefix through a file path', async () => {
   const path = `${'a'.repeat(8000)}/`
   const list: Bucket['list'] = async function* () {
     const page = Array.from({ length: 2000 }, (_, i) => ({ key: `${path}the file number ${i}`, size: 0, version: '' }))
@@ -199,7 +199,7 @@ it('the path of a file does not keep the name of its folder in memory, as its jo
   expect(paths).toHaveLength(2000)
 })
 
-it('keeps no region of a user, of which the library would collect all for good', async () => {
+it('keeps user-supplied regions out of the unbounded SDK cache', async () => {
   const signed: string[] = []
   const { connections, endpoint } = await startService(({ headers }, response) => {
     signed.push(headers.authorization?.split('/')[2] ?? '')
@@ -218,7 +218,7 @@ it('keeps no region of a user, of which the library would collect all for good',
   for (const region of ['*', 'example.org/']) await expect(listIn(region)).rejects.toThrow(/is no region/)
 })
 
-it('asks a directory bucket for no session, whose request nothing could stop', async () => {
+it('creates no session for a directory bucket, since that request cannot be aborted', async () => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end('<ListBucketResult></ListBucketResult>')
   })
@@ -227,7 +227,7 @@ it('asks a directory bucket for no session, whose request nothing could stop', a
   expect(await (await openRemoteStore(place, connections)).list(deadline(20_000))).toEqual([])
 })
 
-it('keeps nothing of an inner address that it has refused', async () => {
+it('leaks no agent entry for a blocked private address', async () => {
   const connections = openConnections(false)
   onTestFinished(connections.close)
   for (const endpoint of ['http://127.0.0.2', 'https://127.0.0.2']) {
@@ -237,7 +237,7 @@ it('keeps nothing of an inner address that it has refused', async () => {
   expect([connections.httpAgent, connections.httpsAgent].flatMap(({ sockets }) => Object.keys(sockets))).toEqual([])
 })
 
-it('ends the connection of an answer whose head cannot be read, as a service could keep one for each try', async () => {
+it('closes the connection of a response with unparsable headers', async () => {
   const sockets: Socket[] = []
   const { connections, endpoint } = await startService(({ method, socket }, response) => {
     if (method === 'HEAD') return void response.writeHead(200, { 'content-length': 2 }).end()
@@ -250,7 +250,7 @@ it('ends the connection of an answer whose head cannot be read, as a service cou
   await vi.waitFor(() => expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true]), 4000)
 })
 
-it('a request fails that is answered with a change of protocol, which no signal would end', async () => {
+it('fails a request on a protocol upgrade', async () => {
   const { connections, endpoint } = await startService(({ socket }) =>
     socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: other\r\n\r\n')
   )
@@ -259,7 +259,7 @@ it('a request fails that is answered with a change of protocol, which no signal 
   await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(2000))).rejects.toThrow(/another protocol/)
 })
 
-it('a write that was stopped leaves nothing in memory, however many connections its service holds', async () => {
+it('releases an aborted write while the service holds many connections', async () => {
   let held = 0
   const { connections, endpoint } = await startService(({ method }) => (held += Number(method === 'GET')))
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
@@ -276,7 +276,7 @@ it('a write that was stopped leaves nothing in memory, however many connections 
   await vi.waitFor(() => expect(requests()).toBe(32), 2000)
 })
 
-it.each([403, 200])('keeps nothing of refusals with status %i, whose codes the library would collect', async status => {
+it.each([403, 200])('does not accumulate error codes from responses with status %i', async status => {
   let count = 0
   const { connections, endpoint } = await startService((_, response) => {
     const code = `<Code><![CDATA[made up for ${status}, number ${count++}#Code]]></Code>`
@@ -294,7 +294,7 @@ it.each([
   [404, '<Code>NoSuchBucket</Code>', 'there is no such bucket'],
   [400, '<Code>Unheard.Of</Code><Message>Zu groß &amp; spät</Message>', 'Zu groß & spät'],
   [400, '<Code>constructor</Code><Message>no</Message>', 'its service refuses']
-])('tells why a service refuses with %i and %s', async (status, tags, why) => {
+])('explains the error response %i %s', async (status, tags, why) => {
   const { connections, endpoint } = await startService((_, response) => {
     response.writeHead(status).end(`<?xml version="1.0"?>\n<Error>${tags}<Key>a#b</Key></Error>`)
   })

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { onTestFinished } from 'vitest'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 
-/** A service on loopback that answers so, and connections that may reach it. Both end with the test. */
+/** Starts a loopback server and connections that may reach it. Both close after the test. */
 export async function startService(answer?: RequestListener) {
   const server = createServer(answer).listen(0, '127.0.0.1')
   const connections = openConnections(true)

@@ -8,7 +8,7 @@ import { BlobRequest } from '../../../src/protocol/blob.ts'
 import type { TestNode } from './nodes.ts'
 import type { RawPeer } from './raw-peer.ts'
 
-/** What carries the streams: whole packets, to write frames of it by hand. */
+/** Yamux internals, for writing raw frames. */
 interface Muxer {
   readonly maConn: MessageStream
   readonly ping: () => Promise<number>
@@ -25,7 +25,7 @@ export function carrier(peer: RawPeer): Muxer {
   return (connection as unknown as { muxer: Muxer }).muxer
 }
 
-/** Sends the same content again and again, each time encrypted by itself. */
+/** Sends `content` repeatedly, each time as a separate Noise packet. */
 export function sendEncrypted(peer: RawPeer, content: Uint8Array, times: number): void {
   const { stream, handshake } = carrier(peer).maConn as unknown as {
     readonly stream: MessageStream
@@ -35,7 +35,7 @@ export function sendEncrypted(peer: RawPeer, content: Uint8Array, times: number)
   stream.send(Buffer.concat(packets.flatMap(packet => [Buffer.of(packet.length >> 8, packet.length & 0xff), packet])))
 }
 
-/** Kinds of frames. */
+/** Yamux frame types. */
 export const FRAME = { data: 0, window: 1, ping: 2, farewell: 3 } as const
 
 export function frameHead(stream: number, length: number, type: number = FRAME.data, flags = 0): Buffer {
@@ -47,7 +47,7 @@ export function frameHead(stream: number, length: number, type: number = FRAME.d
   return head
 }
 
-/** Has a node send this peer more than the connection takes, and reads none of it. Returns what reads on. */
+/** Saturates the connection from `node` to `peer` by not reading. Returns a function that resumes reading. */
 export async function stopReading(peer: RawPeer, node: TestNode): Promise<() => void> {
   const [PIECES, MIB] = [32, 2 ** 20]
   const { sha256 } = await node.blobs.put(new Uint8Array(MIB))

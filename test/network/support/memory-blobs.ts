@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { NightshiftError } from '../../../src/model/errors.ts'
 import type { BlobStore } from '../../../src/model/services.ts'
 
-/** A blob store in memory whose content a test may falsify: `plant` stores bytes under any hash. */
+/** An in-memory blob store. `plant` stores bytes under any hash to simulate corruption. */
 export function memoryBlobs(): BlobStore & { plant: (sha256: string, bytes: Uint8Array) => void } {
   const kept = new Map<string, Uint8Array>()
   const read = (sha256: string): Uint8Array => {

@@ -15,7 +15,7 @@ export interface LogLine {
   readonly text: string
 }
 
-/** A running node with everything that happened to it. */
+/** A running node and its recorded events. */
 export interface TestNode {
   readonly dataDir: string
   readonly transport: Transport
@@ -35,7 +35,7 @@ export async function tempDir(): Promise<string> {
   return dir
 }
 
-/** A node on loopback that ends with the test. */
+/** Starts a node on loopback and stops it after the test. */
 export async function startNode(options: Partial<TransportOptions> & { version?: number } = {}): Promise<TestNode> {
   const dataDir = options.dataDir ?? (await tempDir())
   const blobs = memoryBlobs()

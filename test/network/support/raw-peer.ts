@@ -10,11 +10,11 @@ import { Traffic } from '../../../src/network/libp2p/traffic.ts'
 import { Frame, Message } from '../../../src/protocol/control.ts'
 import { hello, tempDir, type TestNode } from './nodes.ts'
 
-/** A libp2p peer that speaks the control protocol by hand, so that it can get it wrong. */
+/** A libp2p peer that writes raw control frames, so that it can violate the protocol. */
 export interface RawPeer {
   readonly node: NetworkNode
   readonly peerId: string
-  /** opens a control stream to a node */
+  /** Opens a control stream to a node. */
   readonly open: (to: TestNode) => Promise<Stream>
   readonly frame: (messages: readonly Message[]) => Uint8Array
 }
@@ -52,7 +52,7 @@ export async function rawPeer({
   }
 }
 
-/** Opens a control stream and says Hello properly. */
+/** Opens a control stream and sends a valid Hello. */
 export async function greet(peer: RawPeer, to: TestNode): Promise<Stream> {
   const stream = await peer.open(to)
   stream.send(framed(peer.frame([{ hello: hello() }])))

@@ -4,7 +4,7 @@ import { LIMITS } from '../../../src/model/limits.ts'
 import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import { type RawPeer, rawPeer } from './raw-peer.ts'
 
-/** libp2p's class has these properties, its type does not. */
+/** libp2p internals that its types omit. */
 export interface Muxed extends Stream {
   readonly streamId: number
   recvWindowCapacity: number
@@ -20,10 +20,10 @@ export async function behindRelay(): Promise<{ relay: RawPeer; far: RawPeer; add
 }
 
 const STOP = '/libp2p/circuit/relay/0.2.0/stop'
-/** What a peer says that takes a relayed connection. */
+/** The stop-protocol response that accepts a circuit. */
 export const TAKEN = Buffer.of(4, 8, 1, 32, 100)
 
-/** Asks a relay for a connection to a peer, and says nothing on it. */
+/** Opens a circuit to `far` and sends nothing on it. */
 export async function circuit(
   near: RawPeer,
   relay: RawPeer,
@@ -33,7 +33,7 @@ export async function circuit(
   const id = far.node.peerId.toMultihash().bytes
   const reader = new StreamReader(stream)
   stream.send(framed(Buffer.of(8, 1, 18, id.length + 2, 10, id.length, ...id)))
-  // the answer ends with its status
+  // The status is the last byte of the response.
   return { stream, isOpen: (await reader.readMessage(100))?.at(-1) === 100 }
 }
 
