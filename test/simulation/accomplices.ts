@@ -5,7 +5,7 @@ import type { AttemptId } from '../../src/model/task.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { fileOf } from './simulated-worker.ts'
 
-// What the plots have in common in which the coalition "x" confirms its own lies.
+// Shared setup for collusion attacks in which coalition "x" confirms its own wrong results.
 
 export const ACCOMPLICES = ['x1', 'x2']
 
@@ -13,12 +13,12 @@ export function lieOf(chunk: number): string {
   return resultHash({ exitCode: 0, files: [fileOf(chunk, true, 'x')] })
 }
 
-/** A worker gives a lease back. */
+/** The event for a worker declining a lease. */
 export function declined(peer: string, attempt: AttemptId): CoordinatorEvent {
   return { kind: 'message', peer, message: { decline: { attempt, reason: { code: 'NOT_AS_BID', text: '' } } } }
 }
 
-/** The liars take most of the job, as their accomplices offer all their slots only after that. */
+/** Gives the malicious workers most of the job by limiting their accomplices to one slot at first. */
 export function submitToLiars(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
   net.quiet(300)
   for (const name of ACCOMPLICES) Object.assign(net.coordinator.workers.get(name)?.offer ?? {}, { slotsTotal: 1 })

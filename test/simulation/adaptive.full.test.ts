@@ -27,8 +27,8 @@ function honest(count: number, taskMs = 100): Record<string, WorkerBehaviour> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`w${i}`, { taskMs }]))
 }
 
-describe('checks that follow from what is known of the workers', () => {
-  it('cost little over two executions at first, and little over one once workers are proven', () => {
+describe('adaptive verification', () => {
+  it('costs under 1.6 runs per chunk at first and under 1.2 once workers are proven', () => {
     const { network, job } = run(1, honest(4), 200)
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 200, decided: 200, disputes: 0 })
     const first = job.record.executions / 200
@@ -44,7 +44,7 @@ describe('checks that follow from what is known of the workers', () => {
     expect(record.executions / 200).toBeLessThan(first)
   })
 
-  it('work with one worker that nobody but the coordinator can check', () => {
+  it('verifies a sole worker by reference runs', () => {
     const { network, job } = run(2, honest(1), 60)
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 60 })
     expect(network.earned('w0')).toBe(job.record.spent)
@@ -52,7 +52,7 @@ describe('checks that follow from what is known of the workers', () => {
   })
 
   it.runIf(FULL).each([1, 2, 3, 4, 5])(
-    'catch a worker that turns bad once it is proven, and take back what nobody checked (seed %i)',
+    'detects a proven worker that starts cheating and revokes its unaudited results (seed %i)',
     seed => {
       const { network, job } = run(seed, { ...honest(4), traitor: { taskMs: 100, lies: ({ ran }) => ran >= 60 } }, 400)
       expect(job.record.state).toBe('COMPLETED')
@@ -63,7 +63,7 @@ describe('checks that follow from what is known of the workers', () => {
     }
   )
 
-  it('ban a newcomer that lies, before it is ever alone', () => {
+  it('bans a malicious worker before it is proven', () => {
     const { network, job } = run(7, { ...honest(3), liar: { taskMs: 50, lies: true } }, 100)
     expect(job.record.state).toBe('COMPLETED')
     expect(network.wrong(ID)).toEqual([])
@@ -71,7 +71,7 @@ describe('checks that follow from what is known of the workers', () => {
     expect(network.coordinator.reputations.get('liar')?.struckBy?.times).toBe(2)
   })
 
-  it('do not believe two strangers that tell the same lie', () => {
+  it('rejects a wrong result from two colluding workers', () => {
     const { network, job } = run(
       8,
       { ...honest(4), a: { taskMs: 50, lies: true, coalition: 'x' }, b: { taskMs: 50, lies: true, coalition: 'x' } },
@@ -83,7 +83,7 @@ describe('checks that follow from what is known of the workers', () => {
   })
 
   it.each(['all workers are asked for new bids', 'the coordinator has slept and lost its connections'])(
-    'do not believe two strangers alone while %s',
+    'does not accept two colluders as a quorum when %s',
     moment => {
       const network = new SimulatedNetwork(15, { platforms: [] })
       const liar = { taskMs: 50, lies: true, coalition: 'x' }
@@ -112,20 +112,20 @@ describe('checks that follow from what is known of the workers', () => {
     }
   )
 
-  it('go by votes where no reference run is possible', () => {
+  it('decides by vote when reference runs are impossible', () => {
     const { network, job } = run(9, { ...honest(6), liar: { taskMs: 50, lies: true } }, 100, { platforms: [] })
     expect(job.record.state).toBe('COMPLETED')
     expect(network.wrong(ID)).toEqual([])
     expect(network.earned('liar')).toBe(0n)
   })
 
-  it.runIf(FULL)('hold a job before anything is run when its workers could not be believed', () => {
+  it.runIf(FULL)('stalls before any run if the pool cannot reach the confidence level', () => {
     const { job } = run(10, honest(3), 20, { platforms: [] })
     expect(job.record).toMatchObject({ state: 'STALLED', executions: 0, reason: { code: 'TOO_FEW_WORKERS' } })
     expect(run(10, honest(3), 20, { platforms: [], config: { confidence: 98 } }).job.record.state).toBe('COMPLETED')
   })
 
-  it.runIf(FULL)('need more passes the surer a job wants to be', () => {
+  it.runIf(FULL)('uses more runs at higher confidence', () => {
     const sure = run(11, honest(4), 400, { config: { confidence: 99.9 } }).job.record
     const loose = run(11, honest(4), 400, { config: { confidence: 95 } }).job.record
     expect(sure.state).toBe('COMPLETED')
@@ -136,14 +136,14 @@ describe('checks that follow from what is known of the workers', () => {
     ['local', 0, 'COMPLETED', undefined],
     ['private', 3, 'STALLED', 'NOT_TRUSTED'],
     ['verified', 3, 'STALLED', 'NOT_ESTABLISHED']
-  ] as const)('keep a job with trust %s from %i strangers', (trust, strangers, state, code) => {
+  ] as const)('gives a job with trust %s to none of %i untrusted workers', (trust, strangers, state, code) => {
     const { network, job } = run(12, honest(strangers), 5, { config: { trust } })
     expect(job.record.state).toBe(state)
     if (code !== undefined) expect(job.record.reason?.text).toContain(`--trust ${trust}`)
     expect([...network.ran.values()]).toEqual([])
   })
 
-  it('do not give a chunk up because strangers say that it fails', () => {
+  it('does not fail a chunk on false failure reports', () => {
     const spoilers = Object.fromEntries(
       Array.from({ length: 4 }, (_, i) => [
         `s${i}`,
@@ -155,7 +155,7 @@ describe('checks that follow from what is known of the workers', () => {
     expect(network.wrong(ID)).toEqual([])
   })
 
-  it('strike nobody for an app that gives something else each time', () => {
+  it('gives no strikes for a nondeterministic app', () => {
     const network = new SimulatedNetwork(13, { erratic: chunk => chunk % 4 === 0 })
     for (const [name, behaviour] of Object.entries(honest(5))) network.addWorker(name, behaviour)
     network.submit(simulatedJob(ID, ADAPTIVE, 900_000_000_000n), 300)

@@ -4,7 +4,7 @@ interface Entry {
   readonly run: () => void
 }
 
-/** What happens when, in a binary heap: earliest first, and in the order it was planned among those of one moment. */
+/** Event queue: a binary min-heap ordered by time, then by insertion. */
 export class Agenda {
   readonly #heap: Entry[] = []
   #order = 0

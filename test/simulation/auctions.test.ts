@@ -8,7 +8,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-it('a worker that changes what it offers has no job ask for bids more often', () => {
+it('repeated offer changes trigger no extra auction rounds', () => {
   const network = new SimulatedNetwork(33)
   network.addWorker('dear', { taskMs: 100, priceLevel: 5000 })
   network.quiet(1000)
@@ -21,7 +21,7 @@ it('a worker that changes what it offers has no job ask for bids more often', ()
   expect(network.coordinator.jobs.get(ID)?.roundNumber).toBeLessThan(6)
 })
 
-it('nor does one that comes and goes', () => {
+it('repeated reconnects trigger a bounded number of auction rounds', () => {
   const network = new SimulatedNetwork(35)
   network.addWorker('dear', { taskMs: 100, priceLevel: 5000 })
   network.quiet(1000)
@@ -35,7 +35,7 @@ it('nor does one that comes and goes', () => {
   expect(network.coordinator.jobs.get(ID)?.roundNumber).toBeLessThan(25)
 })
 
-it('a worker that gives its leases back one by one keeps no other from being asked for a new bid', () => {
+it('declining leases one by one does not block other workers from rebidding', () => {
   const network = new SimulatedNetwork(36, { unchecked: true })
   network.addWorker('hoarder', { taskMs: 1_000_000_000, slots: 100 })
   network.addWorker('honest', { taskMs: 2000, slots: 1 })
@@ -48,11 +48,11 @@ it('a worker that gives its leases back one by one keeps no other from being ask
     network.onCoordinator({ kind: 'message', peer: 'hoarder', message: { decline } })
     network.quiet(2500)
   }
-  // its first bid holds for 60 chunks
+  // Its first bid covers 60 chunks.
   expect(network.ran.get('honest')).toBeGreaterThan(90)
 })
 
-it('a bid is measured by the time that was announced, though chunks prove longer while its round is open', () => {
+it('judges a bid by the announced duration even if the estimate grows during the round', () => {
   const network = new SimulatedNetwork(37, { platforms: [] })
   const tell = (message: Message): void => network.onCoordinator({ kind: 'message', peer: 'usurer', message })
   network.addWorker('usurer', { taskMs: 1, priceLevel: 5000 })
@@ -65,7 +65,7 @@ it('a bid is measured by the time that was announced, though chunks prove longer
   expect(job.outcomes.get('usurer')?.kind).toBe('too-dear')
 })
 
-it('a job remembers nothing of workers that left while it asked for bids', () => {
+it('drops the state of workers that leave during an auction', () => {
   const network = new SimulatedNetwork(34, { platforms: [] })
   network.addWorker('stays', { taskMs: 100 })
   network.submit(simulatedJob(ID, { replicas: 2 }), 1)
@@ -78,8 +78,8 @@ it('a job remembers nothing of workers that left while it asked for bids', () =>
   expect([...explanations.keys(), ...outcomes.keys()].filter(name => name !== 'stays')).toEqual([])
 })
 
-describe('what a worker is told of an auction', () => {
-  it('is that it won, or on what it lost and by how much', () => {
+describe('auction feedback to workers', () => {
+  it('reports a win, or the losing score term and margin', () => {
     const network = new SimulatedNetwork(31)
     network.addWorker('cheap', { taskMs: 100 })
     network.addWorker('dear', { taskMs: 100, priceLevel: 1500 })
@@ -94,11 +94,11 @@ describe('what a worker is told of an auction', () => {
     expect(cheap).toMatchObject({ state: 'won', job: ID, asked: { chunks: 1 } })
     expect(dear).toMatchObject({ state: 'lost', lostOn: { term: 'price' }, reason: { code: 'OUTSCORED' } })
     expect(dear?.lostOn?.perMille).toBeGreaterThan(0)
-    // it knows the limit, so it does not bid
+    // It knows the price limit, so it does not bid.
     expect(usurer).toMatchObject({ state: 'no-bid', reason: { code: 'PRICE_TOO_HIGH' } })
   })
 
-  it('has no term but those of a score, as reports print it between their own words', () => {
+  it('drops an unknown score term, which could inject text into reports', () => {
     const network = new SimulatedNetwork(34)
     network.addWorker('w', { taskMs: 100 })
     network.quiet(1000)
@@ -111,7 +111,7 @@ describe('what a worker is told of an auction', () => {
     expect([seen?.state, seen?.lostOn]).toEqual(['lost', undefined])
   })
 
-  it('is kept for a bounded number of jobs, one record each', () => {
+  it('keeps one record per job for a bounded number of jobs', () => {
     const network = new SimulatedNetwork(32)
     network.addWorker('dear', { taskMs: 100, priceLevel: 5000 })
     network.quiet(1000)

@@ -11,7 +11,7 @@ import { simulatedSigner } from './world/signer.ts'
 const SIGNER = simulatedSigner('c1')
 const [FIRST, SECOND] = ['1'.repeat(32), '2'.repeat(32)] as const
 
-/** A ledger with credits, and two holds for a worker of which one is posted. */
+/** A funded ledger with two holds for one worker, the first of them posted. */
 function audited(): { readonly ledger: Ledger; readonly audit: LedgerAudit; readonly entries: readonly Entry[] } {
   const ledger = new Ledger(EMPTY_LEDGER)
   const hold = (holdId: string): Transfer => ({
@@ -60,14 +60,14 @@ function receipt(
   return { writes: [UNACKED_RECEIPTS.put(['w1', seq], { body, signature })], hash }
 }
 
-describe('the audits of a simulated world', () => {
-  it('pass what is right', () => {
+describe('ledger invariant checks', () => {
+  it('accept a valid ledger and receipt', () => {
     const { ledger, audit } = audited()
     audit.onTurn(ledger)
     audit.onReceipts(receipt(1, 10n, [FIRST]).writes, SIGNER)
   })
 
-  it('see an entry that is missing, doubled or changed', () => {
+  it('detect a missing, duplicate or modified entry', () => {
     const { audit, entries } = audited()
     const [, , third, last] = entries as [Entry, Entry, Entry, Entry]
     expect(() => {
@@ -83,7 +83,7 @@ describe('the audits of a simulated world', () => {
     }).toThrow(/I6/)
   })
 
-  it('see a ledger that is ahead of the journal', () => {
+  it('detect a ledger ahead of its journal', () => {
     const { ledger, audit } = audited()
     ledger.apply({ key: 'more', at: 5, incarnation: 1, transfers: [{ kind: 'void', holdId: SECOND, ref: {} }] })
     expect(() => {
@@ -95,14 +95,14 @@ describe('the audits of a simulated world', () => {
     ['leaves one out', 2, 10n, [FIRST], /I7 receipts are a chain/],
     ['covers what is not posted', 1, 10n, [SECOND], /I7 a receipt covers/],
     ['covers nothing it adds', 1, 10n, [], /I7 a receipt adds/]
-  ] as const)('see a receipt that %s', (_, seq, cumulative, covers, what) => {
+  ] as const)('detect a receipt that %s', (_, seq, cumulative, covers, what) => {
     const { audit } = audited()
     expect(() => {
       audit.onReceipts(receipt(seq, cumulative, covers).writes, SIGNER)
     }).toThrow(what)
   })
 
-  it('see a hold that two receipts cover', () => {
+  it('detect a hold covered by two receipts', () => {
     const { audit } = audited()
     const { writes, hash } = receipt(1, 10n, [FIRST])
     audit.onReceipts(writes, SIGNER)

@@ -7,7 +7,7 @@ import { NO_TROUBLES, type Scenario } from './world/scenario.ts'
 const SEEDS = FULL ? 60 : 1
 const CHUNKS = 150
 
-/** A job long enough for its workers to be proven, among them one that lies from then on, while nodes die. */
+/** A job with node crashes, long enough for workers to become proven. One then starts cheating. */
 function longJob(): Scenario {
   const shape = { slots: 2, speed: 1, operator: '' }
   const onOff = ATTACKERS.find(({ name }) => name === 'on-off') ?? HONEST
@@ -36,9 +36,9 @@ function longJob(): Scenario {
   }
 }
 
-describe('batches', () => {
+describe('audit batches', () => {
   it.runIf(FULL)(
-    'come through the death of their coordinator and workers: each is in the receipt, with the draw it must have',
+    'survive node crashes and appear in the receipt with the correct draw',
     async () => {
       let batches = 0
       for (let seed = 1; seed <= SEEDS; seed++) {

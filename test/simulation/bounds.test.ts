@@ -17,8 +17,8 @@ import { FULL } from '../support/full.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const GIB = 1024 ** 3
 
-describe('a lease of more than a worker lends', () => {
-  it('is declined with the figures, and nothing of it runs', () => {
+describe('a lease that exceeds worker capacity', () => {
+  it('is declined and never runs', () => {
     const network = new SimulatedNetwork(61, { platforms: [] })
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1, 20 * GIB)
@@ -31,7 +31,7 @@ describe('a lease of more than a worker lends', () => {
 })
 
 describe('a turn', () => {
-  it('gives out some hundred leases at most, however many workers have room for', () => {
+  it('grants at most 256 leases regardless of free capacity', () => {
     const network = new SimulatedNetwork(62, { platforms: [], unchecked: true })
     for (let i = 0; i < 8; i++) {
       network.addWorker(`w${i}`, { taskMs: 1, slots: 8 })
@@ -53,8 +53,8 @@ describe('a turn', () => {
   })
 })
 
-describe('strangers with new keys', () => {
-  it('do not fill the memory with their reputations, and wash no ban away', () => {
+describe('Sybil identities', () => {
+  it('cannot exhaust memory with reputations or evict a ban', () => {
     const network = new SimulatedNetwork(63)
     const { reputations } = network.coordinator
     const turn = new Turn(network.coordinator, network.now)
@@ -64,7 +64,7 @@ describe('strangers with new keys', () => {
     expect([reputations.has('banned'), reputations.has('x0'), reputations.has('x29999')]).toEqual([true, false, true])
   })
 
-  it('do not fill it when all of them are struck either, nor wash the catch of their host away', () => {
+  it('cannot exhaust memory with strikes or evict their host penalty', () => {
     const { coordinator, now } = new SimulatedNetwork(66)
     const turn = new Turn(coordinator, now)
     turn.saveReputation(withCatch(newWorkerReputation(hostName('liar')), 'sim', now, 'app sim'))
@@ -73,7 +73,7 @@ describe('strangers with new keys', () => {
     expect(['x59999', hostName('liar')].map(name => coordinator.reputations.has(name))).toEqual([true, true])
   })
 
-  it('leave no account behind for leases that came to nothing', () => {
+  it('leave no account behind for voided leases', () => {
     const { ledger } = new SimulatedNetwork(64).coordinator
     const before = [...ledger.accounts()].length
     const book = (key: string, ...transfers: Transfer[]) => ledger.apply({ key, at: 1, incarnation: 1, transfers })
@@ -83,14 +83,14 @@ describe('strangers with new keys', () => {
     expect(writes).toContainEqual({ key: 'ledger/account/peer:x', value: undefined })
   })
 
-  it('do not make the record of a chunk that they decline grow for good', () => {
+  it('cannot grow the exclusion list of a chunk without bound', () => {
     const chunk = newChunk(0, { sha256: '', size: 0 }, 1)
     for (let i = 0; i < 1000; i++) exclude(chunk, `x${i}`)
     expect(chunk.excluded).toHaveLength(256)
     expect(chunk.excluded.at(-1)).toBe('x999')
   })
 
-  it('do not fill the memory with the names of files of results that are paid later', () => {
+  it('cannot exhaust memory with the file lists of unpaid results', () => {
     const network = new SimulatedNetwork(66)
     network.submit(simulatedJob(ID, { replicas: 1 }), 25)
     const { coordinator: state, now } = network
@@ -121,7 +121,7 @@ describe('strangers with new keys', () => {
     expect(lists.length).toBeLessThan(1_100_000)
   })
 
-  it('have one start a second looked at, however many they show', () => {
+  it('get at most one incarnation claim verified per second', () => {
     const network = new SimulatedNetwork(65)
     network.addWorker('x', { taskMs: 1 })
     network.quiet(5000)
@@ -138,46 +138,43 @@ describe('strangers with new keys', () => {
         peer: 'x',
         message: { refusal: { reason: { code: 'NOT_AGREED', text: '' }, seen: seen(i) } }
       })
-    // one invalid signature, tried in today's format and in that of the first release
+    // One invalid signature, tried in the current format and that of the first release.
     expect(verify.mock.calls.length).toBe(2)
   })
 })
 
-it.runIf(FULL)(
-  'thousands of jobs of one user that no worker can run keep no turn busy, and no job of others waiting',
-  () => {
-    const network = new SimulatedNetwork(1, { unchecked: true })
-    for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
-    network.quiet(1000)
-    const { jobs, openJobs, ledger } = network.coordinator
-    const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
-    ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
-    const [input] = inputsOf(1, 10)
-    for (let i = 0; i < 2000; i++) {
-      const record = simulatedJob(`j-${i}`, {}, 1000n, { device_requirements: { min_cpu: 4000 } })
-      const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
-      job.chunks.push(newChunk(0, input as BlobRef, 1))
-      jobs.set(record.id, job)
-      openJobs.add(job)
-    }
-    const watched = jobs.get('j-1000')
-    const record = watched?.record
-    let looks = 0
-    Object.defineProperty(watched, 'record', {
-      get: () => {
-        looks++
-        return record
-      }
-    })
-    network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
-    network.quiet(5000)
-    expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
-    // about 3,400, and 45,000 where every turn goes through all workers for each of them
-    expect(looks).toBeLessThan(12_000)
+it.runIf(FULL)('thousands of unschedulable jobs neither slow turns nor starve other users', () => {
+  const network = new SimulatedNetwork(1, { unchecked: true })
+  for (let i = 0; i < 50; i++) network.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
+  network.quiet(1000)
+  const { jobs, openJobs, ledger } = network.coordinator
+  const transfer = { kind: 'direct', debit: MINT, credit: userAccount('zoe'), amount: 10n ** 12n, ref: {} } as const
+  ledger.apply({ key: 'zoe', at: 0, incarnation: 1, transfers: [transfer] })
+  const [input] = inputsOf(1, 10)
+  for (let i = 0; i < 2000; i++) {
+    const record = simulatedJob(`j-${i}`, {}, 1000n, { device_requirements: { min_cpu: 4000 } })
+    const job = newJob({ ...record, user: 'eve', state: 'RUNNING', chunkCount: 1 })
+    job.chunks.push(newChunk(0, input as BlobRef, 1))
+    jobs.set(record.id, job)
+    openJobs.add(job)
   }
-)
+  const watched = jobs.get('j-1000')
+  const record = watched?.record
+  let looks = 0
+  Object.defineProperty(watched, 'record', {
+    get: () => {
+      looks++
+      return record
+    }
+  })
+  network.submit({ ...simulatedJob('j-zoe', { replicas: 1 }), user: 'zoe' }, 10)
+  network.quiet(5000)
+  expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
+  // About 3,400; 45,000 if every turn scanned all workers for each job.
+  expect(looks).toBeLessThan(12_000)
+})
 
-it('a worker that acknowledges no receipts gets no more work once a whole further one waits', () => {
+it('stops leasing to a worker that acknowledges no receipts once another full receipt is pending', () => {
   const network = new SimulatedNetwork(1, { unchecked: true })
   network.withholdReceipts = true
   network.addWorker('x', { taskMs: 10, slots: 1, asksForPay: true })
@@ -192,7 +189,7 @@ it('a worker that acknowledges no receipts gets no more work once a whole furthe
   expect(record.reason?.text).toContain('has not acknowledged its receipts')
 })
 
-it('chunks that were handed around cost a turn no look at all workers for each idle one', () => {
+it('verifier selection for an often reassigned chunk is not quadratic in workers', () => {
   const network = new SimulatedNetwork(1, { unchecked: true })
   const hosts = 20
   for (let i = 0; i < hosts; i++) network.addWorker(`w${i}`, { taskMs: 1e6, slots: 1, network: `w${i}` })
@@ -212,7 +209,7 @@ it('chunks that were handed around cost a turn no look at all workers for each i
   expect(looks.mock.calls.length).toBeLessThan(hosts * hosts)
 })
 
-it('a job that has ended keeps nothing of why workers refused it: each can say kilobytes, to every job', () => {
+it('an ended job drops refusal reasons, which can take kilobytes per worker', () => {
   const network = new SimulatedNetwork(1, { platforms: [] })
   network.onCoordinator({ kind: 'peer-up', peer: 'stranger', role: 'worker' })
   const reason = { code: 'BUSY', text: 'a'.repeat(2000) }

@@ -9,8 +9,8 @@ const LIARS = ['x0', 'x1']
 const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
 
 /**
- * Eight proven hosts, and a coordinator that cannot run the app. Two make their results up from a sign on.
- * @param busyMs how long tasks wait at the others from then on
+ * Eight proven hosts and no reference runs. Two forge results once `haveBegun` is set.
+ * @param busyMs queueing delay at the honest hosts from then on
  */
 function pool(busyMs = 0) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
@@ -30,7 +30,7 @@ function pool(busyMs = 0) {
 }
 
 it.each(['runs already', 'comes meanwhile'])(
-  'liars that are back first after a break are not left to check each other, in a job that %s',
+  'colluders that reconnect first after an outage cannot verify each other in a job that %s',
   when => {
     const { net, liars, submit } = pool()
     const first = when === 'runs already' ? submit(40) : submit(1, 'j-bbbbbbbbbbbbbbbb')
@@ -48,7 +48,7 @@ it.each(['runs already', 'comes meanwhile'])(
   }
 )
 
-it('nor when the bids of all others are too late for a round', () => {
+it('colluders cannot verify each other when all honest bids miss a round', () => {
   const { net, liars, submit } = pool()
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
@@ -60,22 +60,22 @@ it('nor when the bids of all others are too late for a round', () => {
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('nor while the machines of all others are kept busy with tasks of another coordinator', () => {
+it('colluders gain nothing while another coordinator keeps honest hosts busy', () => {
   const { net, liars, submit } = pool(80_000)
   const record = submit(60)
   net.quiet(1000)
-  // as in the middle of a job: all have shown how long a chunk takes
+  // As in mid-job, every host has a known chunk duration.
   for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.hostMs.set(host, 1000)
   liars.haveBegun = true
   net.quiet(75_000)
-  // a first lot falls on the accomplice as often as ever
+  // The first draw still selects the accomplice at the usual rate.
   expect(net.wrong(ID).length).toBeLessThan(4)
   liars.haveBegun = false
   net.run(600_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('a job goes on with the hosts that are left when the others do not come back', () => {
+it('a job continues on the remaining hosts if the others never return', () => {
   const { net, submit } = pool()
   const record = submit(20)
   net.quiet(1000)
@@ -84,7 +84,7 @@ it('a job goes on with the hosts that are left when the others do not come back'
   expect(record.state).toEqual('COMPLETED')
 })
 
-it('strangers with half of the hosts do not have a job wait each time that they leave', () => {
+it('half of the hosts cannot stall a job repeatedly by leaving', () => {
   const { net, submit } = pool()
   const strangers = HONEST.slice(2)
   const record = submit(200)
@@ -98,13 +98,13 @@ it('strangers with half of the hosts do not have a job wait each time that they 
   expect(record.state).toEqual('COMPLETED')
 })
 
-it('machines of the owner that are left alone do not wait for the strangers that have gone', () => {
+it('own workers do not wait for missing untrusted hosts', () => {
   const { net, submit } = pool()
   const own = ['laptop', 'desktop', 'server', 'spare']
   for (const peer of own) {
     net.addWorker(peer, { taskMs: 2000, slots: 1 })
     net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
-    // after a wrong result they check each other
+    // After a strike they verify each other.
     net.coordinator.reputations.set(peer, { ...newWorkerReputation(peer), strikes: [net.now] })
   }
   const record = submit(20)
@@ -114,7 +114,7 @@ it('machines of the owner that are left alone do not wait for the strangers that
   expect([record.state, record.reason?.text]).toEqual(['COMPLETED', undefined])
 })
 
-/** A job of which 18 hosts take a lease each and let it end, and stay connected. Seven others deliver. */
+/** 18 hosts each let a lease expire but stay connected. Seven others deliver. */
 function withSilentHosts(bidAgain: boolean) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const silent = { taskMs: 3_600_000, slots: 1, isSilent: () => true }
@@ -132,13 +132,13 @@ function withSilentHosts(bidAgain: boolean) {
   return { net, record }
 }
 
-it('hosts that came to no result and bid no more are not waited for', () => {
+it('does not wait for hosts that delivered nothing and stopped bidding', () => {
   const { net, record } = withSilentHosts(false)
   net.run(300_000)
   expect(record.state).toEqual('COMPLETED')
 })
 
-it('a job says so while it waits for those that bid again, and no chunk fails on which all others agree', () => {
+it('reports LEASES_EXPIRED and fails no chunk while silent hosts keep bidding', () => {
   const { net, record } = withSilentHosts(true)
   net.run(300_000, () => record.failed > 0 || record.reason?.code === 'LEASES_EXPIRED')
   expect([record.failed, record.reason?.code]).toEqual([0, 'LEASES_EXPIRED'])

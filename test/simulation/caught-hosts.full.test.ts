@@ -3,12 +3,12 @@ import { viewMachines } from '../../src/coordinator/reports/views.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
-/** Two honest hosts, and a third whose keys lie once they are proven, or never. */
+/** Two honest hosts, and a third whose keys may cheat once proven. */
 function pool() {
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 100, slots: 1, network: name })
   let jobs = 0
-  /** Runs a job with a new key of the third host. True when results of that key went into batches. */
+  /** Runs a job with a new key of the third host. Returns whether its results entered audit batches. */
   const isProvenIn = (app: string, lies: boolean): boolean => {
     const [key, id] = [`key${jobs}`, `j-${'abcdefgh'.charAt(jobs++).repeat(16)}`]
     const isAlone = (chunk: number) => net.coordinator.jobs.get(id)?.chunks[chunk]?.quorum === 1
@@ -29,7 +29,7 @@ function pool() {
   return { net, isProvenIn }
 }
 
-it('a new key of a host that was caught is not proven as fast, and after two apps in none', () => {
+it('a host penalty slows the proving of new keys, in all apps after penalties in two', () => {
   const { net, isProvenIn } = pool()
   expect(isProvenIn('first', true)).toBe(true)
   expect(isProvenIn('first', false)).toBe(false)

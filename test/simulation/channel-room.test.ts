@@ -10,7 +10,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const HOST = 'one host'
 const DAY_MS = 24 * 3600_000
 
-/** Keys of `HOST` are paid for so many thousand results, and leave without acknowledging a receipt. */
+/** Keys of `HOST` are paid for 1,000 results each and leave without acknowledging a receipt. */
 function leaveReceipts(net: SimulatedNetwork, thousands: number): void {
   const holds = Array.from({ length: 1000 }, (_, i) => ({ holdId: String(i), amount: 0n }))
   for (let key = 0; key < thousands; key++) {
@@ -28,8 +28,8 @@ function runJob(net: SimulatedNetwork, network: string): string | undefined {
   return net.coordinator.jobs.get(ID)?.record.state
 }
 
-describe('receipts that the keys of one host leave in memory', () => {
-  it('end its work when they are too many', () => {
+describe('per-host quota for unacknowledged receipts', () => {
+  it('stops leases to a host that exceeds it', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     leaveReceipts(net, 400)
     runJob(net, HOST)
@@ -41,7 +41,7 @@ describe('receipts that the keys of one host leave in memory', () => {
     ['another host', 'elsewhere', 0n, 0],
     ['a worker there that has earned much', HOST, BASE_CREDIT, 0],
     ['the same host some days later', HOST, 0n, 2 * DAY_MS]
-  ])('do not end that of %s', (_, network, earned, laterMs) => {
+  ])('does not block %s', (_, network, earned, laterMs) => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     leaveReceipts(net, 400)
     const transfer = { kind: 'direct', debit: MINT, credit: peerAccount('w'), amount: earned, ref: {} } as const
@@ -50,7 +50,7 @@ describe('receipts that the keys of one host leave in memory', () => {
     expect(runJob(net, network)).toBe('COMPLETED')
   })
 
-  it('count also when their worker is paid after it has left, and no more once it has acknowledged them', () => {
+  it('counts payments made after a worker left and is freed on acknowledgement', () => {
     const net = new SimulatedNetwork(1)
     const left = (): number => (net.coordinator.channelsUntil.get(HOST) ?? 0) - net.now
     net.addWorker('w', { taskMs: 100, slots: 1, network: HOST, asksForPay: true })

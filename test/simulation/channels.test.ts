@@ -17,7 +17,7 @@ function network(seed: number, workers = 3): SimulatedNetwork {
   return net
 }
 
-describe('receipts in a whole network', () => {
+describe('payment receipts', () => {
   it.each([1, 2, 3])('pay every worker what was posted to it, and leave nothing owed (seed %i)', seed => {
     const net = network(seed)
     net.submit(simulatedJob(JOB), 30)
@@ -40,7 +40,7 @@ describe('receipts in a whole network', () => {
     }
   })
 
-  it('are sent again, the same bytes, to a worker they have not reached', () => {
+  it('are resent byte for byte if undelivered', () => {
     const net = network(4)
     net.submit(simulatedJob(JOB), 20)
     net.withholdReceipts = true
@@ -58,7 +58,7 @@ describe('receipts in a whole network', () => {
 })
 
 describe('a coordinator that does not pay', () => {
-  it('loses its workers at the limit of their credit, is asked to settle before, and has them back once it has paid', () => {
+  it('is asked to settle, loses its workers at the credit limit and regains them after paying', () => {
     const net = new SimulatedNetwork(5)
     for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 50_000, priceLevel: 4000 })
     net.withholdReceipts = true
@@ -80,8 +80,8 @@ describe('a coordinator that does not pay', () => {
   })
 })
 
-describe('a coordinator whose ledger is an old copy', () => {
-  it('is told the truth, leases nothing, and goes on only when the operator says so', () => {
+describe('a coordinator with a stale ledger', () => {
+  it('learns that it is behind and leases nothing until the operator adopts the receipts', () => {
     const before = network(6)
     before.submit(simulatedJob(JOB), 20)
     before.run(600_000)
@@ -112,7 +112,7 @@ describe('a coordinator whose ledger is an old copy', () => {
       expect(channelOf(after.coordinator, name).seq).toBeGreaterThanOrEqual(channel.seq)
   })
 
-  it('that is the same start under another boot id is refused by name', () => {
+  it('is refused if it reuses an incarnation with another boot ID', () => {
     const before = network(8)
     before.quiet(1000)
     const after = new SimulatedNetwork(9, { incarnation: 1 })
@@ -126,7 +126,7 @@ describe('a coordinator whose ledger is an old copy', () => {
     expect(after.superseded).toEqual([])
   })
 
-  it('and older start ends itself; a later one is obeyed', () => {
+  it('stops if its incarnation is older and is accepted if it is newer', () => {
     const before = new SimulatedNetwork(10, { incarnation: 5 })
     before.addWorker('w1', { taskMs: 100 })
     before.quiet(1000)
@@ -143,8 +143,8 @@ describe('a coordinator whose ledger is an old copy', () => {
   })
 })
 
-describe('a coordinator that signs two receipts of one number', () => {
-  it('is refused for good, and the proof is kept', () => {
+describe('a coordinator that signs two receipts with one sequence number', () => {
+  it('is refused permanently, and the equivocation proof is kept', () => {
     const net = network(13)
     net.submit(simulatedJob(JOB), 10)
     net.run(600_000)

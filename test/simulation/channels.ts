@@ -4,8 +4,8 @@ import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import type { WorkerState } from '../../src/worker/state.ts'
 
 /**
- * Checks that a coordinator's receipts to every worker are what it has posted to
- * it, and that both sides of each channel agree up to the lower acknowledged number.
+ * Checks that receipts match the amounts posted to each worker, and that both ends of each channel agree up to the
+ * lower acknowledged sequence number.
  */
 export function checkChannels(coordinator: CoordinatorState, workers: readonly WorkerState[]): void {
   for (const worker of workers) {

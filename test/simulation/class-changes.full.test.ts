@@ -9,7 +9,7 @@ import type { WorkerBehaviour } from './simulated-worker.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const RARE = { slots: 8, network: 'x', numericClass: 'rare', priceLevel: 10 }
 
-/** Three hosts of the usual numeric class, and one that is alone in its own until a stranger claims it. */
+/** Three hosts of the usual numeric class, and one that is alone in its class until an attacker claims it. */
 function pool(replicas: number | undefined) {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   for (const name of ['a', 'b', 'c', 'rare'])
@@ -19,7 +19,7 @@ function pool(replicas: number | undefined) {
   return { net, record }
 }
 
-/** Runs a job while the keys of a stranger sit on its chunks, and hand them on. */
+/** Runs a job while an attacker stalls its chunks and passes them from key to key. */
 function takeInTurns(net: SimulatedNetwork, record: JobRecord, chunkCount = 12, turnMs = 40_000): void {
   net.addWorker('x0', { ...RARE, taskMs: 1e9 })
   net.quiet(500)
@@ -39,16 +39,13 @@ function handOn(net: SimulatedNetwork, record: JobRecord, turnMs: number, mostMs
   }
 }
 
-it.each([undefined, 2])(
-  'a stranger whose keys take a check in turns does not stop a job with replicas %s',
-  replicas => {
-    const { net, record } = pool(replicas)
-    takeInTurns(net, record)
-    expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
-  }
-)
+it.each([undefined, 2])('rotating a check among Sybil keys does not stall a job with replicas %s', replicas => {
+  const { net, record } = pool(replicas)
+  takeInTurns(net, record)
+  expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
+})
 
-it.each([undefined, 2])('nor do two that hand a chunk without any result to each other, with replicas %s', replicas => {
+it.each([undefined, 2])('two hosts passing a chunk back and forth do not stall a job with replicas %s', replicas => {
   const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
   const config = { replicas, estimate: 10, taskTimeout: 20 }
   const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
@@ -58,7 +55,7 @@ it.each([undefined, 2])('nor do two that hand a chunk without any result to each
   const addKey = (key: number): void =>
     net.addWorker(`x${key}`, { ...RARE, slots: 1, network: `x${key % 2}`, taskMs: 1e9 })
   addKey(0)
-  // without replicas, only one that is alone there begins a chunk
+  // Without replicas, a host starts a chunk only if it is alone in that class.
   if (replicas !== undefined) addKey(1)
   net.quiet(500)
   net.submit(record, 6)
@@ -75,7 +72,7 @@ it.each([undefined, 2])('nor do two that hand a chunk without any result to each
   expect(record.state).toBe('COMPLETED')
 })
 
-it('a chunk leaves the class of a liar, however many of its leases have come to nothing before', () => {
+it('a chunk leaves the class of a malicious worker even after many wasted leases', () => {
   const { net, record } = pool(2)
   net.addWorker('x', { ...RARE, taskMs: 5, lies: true })
   net.quiet(500)
@@ -85,7 +82,7 @@ it('a chunk leaves the class of a liar, however many of its leases have come to 
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('newcomers go on beyond their share where no proven worker is in a class that may begin a chunk', () => {
+it('unproven workers exceed their share if no proven worker is in an eligible class', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
   for (const name of ['x', 'y', 'z']) net.addWorker(name, { taskMs: 1000, network: name, numericClass: name })
@@ -97,7 +94,7 @@ it('newcomers go on beyond their share where no proven worker is in a class that
   expect(record.state).toBe('COMPLETED')
 })
 
-/** Two proven hosts of the usual class, a newcomer of another, and a proven stranger that claims the newcomer's. */
+/** Two proven hosts of the usual class, an unproven one of another, and a proven attacker claiming the latter. */
 function besideNewcomer(
   stranger: Partial<WorkerBehaviour>,
   options: ConstructorParameters<typeof SimulatedNetwork>[1],
@@ -118,19 +115,19 @@ function besideNewcomer(
   return [record.state, net.wrong(ID).length]
 }
 
-it('a proven liar does not win against the only other host of its class, while another class can decide', () => {
+it('a proven attacker cannot outvote the only other host of its class if another class can decide', () => {
   expect(besideNewcomer({ lies: true }, { numericClass: 'usual' })).toEqual(['COMPLETED', 0])
 })
 
-it('nor while it has that class avoided', () => {
+it('a proven attacker cannot win by getting the deciding class avoided', () => {
   expect(besideNewcomer({ lies: true }, { numericClass: 'usual' }, ['usual'])).toEqual(['COMPLETED', 0])
 })
 
-it('nor do its keys fail a chunk in the class of a coordinator that cannot run the app', () => {
+it('Sybil keys cannot fail a chunk in the class of a coordinator that cannot run the app', () => {
   expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
 })
 
-it('two hosts of eight do not fail a chunk by claiming a class in which nobody else is left to run it', () => {
+it('two of eight hosts cannot fail a chunk by claiming a class with no other host left', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
   for (const name of ['a', 'b', 'c', 'd', 'r', 's'])
@@ -143,7 +140,7 @@ it('two hosts of eight do not fail a chunk by claiming a class in which nobody e
   expect(record.state).toBe('COMPLETED')
 })
 
-it('nor does one whose keys let the last check of a class run out again and again', () => {
+it('Sybil keys cannot fail a chunk by repeatedly letting its last check expire', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   const config = { replicas: undefined, estimate: 1, taskTimeout: 600 }
   const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
@@ -162,7 +159,7 @@ it('nor does one whose keys let the last check of a class run out again and agai
   expect(record.state).toBe('COMPLETED')
 })
 
-it('a liar whose audits end in a tie has none of the other lies of its batches accepted', () => {
+it('a tied audit lets no other wrong result of its batch pass', () => {
   const { net, record } = pool(undefined)
   net.addWorker('x', { ...RARE, taskMs: 5, lies: ({ ran }) => ran % 2 === 0 })
   proveAll(net, record)
@@ -172,7 +169,7 @@ it('a liar whose audits end in a tie has none of the other lies of its batches a
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('audits in a class that is avoided are not cut short, which would leave them to accomplices', () => {
+it('audits in an avoided class are not cancelled, which would leave them to accomplices', () => {
   const { net, record } = pool(undefined)
   net.addWorker('x', { ...RARE, taskMs: 1500, lies: true })
   proveAll(net, record)
@@ -186,7 +183,7 @@ it('audits in a class that is avoided are not cut short, which would leave them 
   expect([record.state, net.coordinator.reputations.get('x')?.apps]).toEqual(['COMPLETED', {}])
 })
 
-it('a class that is avoided gets a chunk that no worker of the others may have', () => {
+it('an avoided class gets a chunk that excludes all other workers', () => {
   const { net, record } = pool(2)
   net.addWorker('second', { taskMs: 1000, network: 'second', numericClass: 'rare' })
   net.quiet(500)
@@ -200,7 +197,7 @@ it('a class that is avoided gets a chunk that no worker of the others may have',
   expect(record.state).toBe('COMPLETED')
 })
 
-it('a stranger that has an honest class avoided does not hold the job in one that depends on itself', () => {
+it('getting an honest class avoided does not trap the job in the class of the attacker', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'other', unchecked: true })
   const record = simulatedJob(ID, { estimate: 1, taskTimeout: 10 }, 50_000_000_000n, { determinism: 'class' })
   for (const [place, numericClass] of ['usual', 'usual', 'rare', 'c', 'd', 'e'].entries())
@@ -214,7 +211,7 @@ it('a stranger that has an honest class avoided does not hold the job in one tha
   expect(record.state).toBe('COMPLETED')
 })
 
-it('the coordinator gives a check that a stranger holds back in its class, where no other class decides', () => {
+it('the coordinator runs a check stalled in its class if no other class can decide', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'rare', unchecked: true })
   const config = { replicas: undefined, estimate: 1, taskTimeout: 10 }
   const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
@@ -224,7 +221,7 @@ it('the coordinator gives a check that a stranger holds back in its class, where
   expect(record.state).toBe('COMPLETED')
 })
 
-it('strangers whose copies of a check overlap do not keep a chunk in a class whose honest hosts have all voted', () => {
+it('overlapping speculative checks cannot trap a chunk in a class whose honest hosts have all voted', () => {
   const net = new SimulatedNetwork(15, { numericClass: 'a', unchecked: true, trusted: ['w9'] })
   const config = { replicas: undefined, estimate: 1, taskTimeout: 20 }
   const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })

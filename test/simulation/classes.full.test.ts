@@ -49,7 +49,7 @@ function pool(honest: readonly string[], liars: readonly string[]) {
   return { net, record, claim }
 }
 
-it('liars that are back first after a break do not take the chunks into a numeric class of their own', () => {
+it('colluders that reconnect first after an outage cannot move chunks into their own class', () => {
   const { net, record, claim } = pool(HONEST, LIARS)
   net.submit(record, 40)
   net.quiet(1000)
@@ -67,7 +67,7 @@ it('liars that are back first after a break do not take the chunks into a numeri
   expect([record.state, net.wrong(ID).length, waitedFor]).toEqual(['COMPLETED', 0, 'TOO_FEW_WORKERS'])
 })
 
-it('nor while a few of the others are away for a moment', () => {
+it('colluders cannot move chunks into their own class while a few hosts are briefly offline', () => {
   const { net, record, claim } = pool(HONEST, LIARS)
   claim('made up')
   net.submit(record, 30)
@@ -80,7 +80,7 @@ it('nor while a few of the others are away for a moment', () => {
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('workers that are left go on once the others have had their time to come back', () => {
+it('remaining workers continue after the reconnect grace period', () => {
   const names = [...HONEST, 'w6', 'w7']
   const { net, record } = pool(names, [])
   net.submit(record, 60)
@@ -93,7 +93,7 @@ it('workers that are left go on once the others have had their time to come back
   expect(begun()).toBeGreaterThan(before)
 })
 
-it('audits in one numeric class let no results of another pass, which no worker can check', () => {
+it('audits in one class do not validate unverifiable results of another', () => {
   const honest = HONEST.slice(0, 4)
   const { net, record, claim } = pool(honest, ['x'])
   net.submit(record, 70)
@@ -107,7 +107,7 @@ it('audits in one numeric class let no results of another pass, which no worker 
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('a stranger that claims the class of a worker, and leaves, does not turn it against the coordinator', () => {
+it('claiming the class of a worker and leaving does not make it distrust the coordinator', () => {
   const net = withUsualHosts({ platforms: [] })
   net.addWorker('rare', { taskMs: 1000, slots: 4, network: 'rare', numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
@@ -120,9 +120,9 @@ it('a stranger that claims the class of a worker, and leaves, does not turn it a
   expect([record.state, unfairTo(net.worker('rare'), 'coordinator', net.now)]).toEqual(['COMPLETED', undefined])
 })
 
-it('a liar that takes its offer back while its bid stands gets no late chunk into a class of its own', () => {
+it('withdrawing an offer while its bid stands moves no straggler into another class', () => {
   const { net, record } = pool(HONEST, ['x'])
-  // one key is late with all that it gets, and another keeps each round open
+  // One key delays all its chunks, and another keeps each round open.
   net.addWorker('late', { taskMs: 1e8, slots: 32, network: 'late', numericClass: 'usual' })
   net.addWorker('silent', { taskMs: 1e8, network: 'late', numericClass: 'usual' })
   const classes = new Set<string | undefined>()
@@ -145,7 +145,7 @@ it('a liar that takes its offer back while its bid stands gets no late chunk int
 })
 
 it.each([[['wasm']], [[]]])(
-  'strangers that claim the class of a coordinator with %j leave no chunk stuck',
+  'attackers claiming the class of a coordinator with platforms %j leave no chunk stuck',
   platforms => {
     const net = withUsualHosts({ platforms, numericClass: 'rare' })
     net.addWorker('x0', { taskMs: 100, slots: 1, network: 'x0', numericClass: 'rare' })
@@ -160,7 +160,7 @@ it.each([[['wasm']], [[]]])(
   }
 )
 
-it('nor does one that claims it beside an honest worker, which stays', () => {
+it('an attacker sharing the class of the coordinator with an honest worker leaves no chunk stuck', () => {
   const net = withUsualHosts({ platforms: [], numericClass: 'rare' })
   net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e8, slots: 8, network: 'x', numericClass: 'rare' })
@@ -173,7 +173,7 @@ it('nor does one that claims it beside an honest worker, which stays', () => {
   expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
 })
 
-it('a stranger that is alone in the class of the coordinator cannot sit on chunks there', () => {
+it('an attacker alone in the class of the coordinator cannot stall chunks', () => {
   const net = withUsualHosts({ numericClass: 'rare' })
   net.addWorker('x', { taskMs: 1e9, slots: 4, network: 'x', numericClass: 'rare', priceLevel: 0 })
   const config = { replicas: undefined, estimate: 1, taskTimeout: 300 }
@@ -184,7 +184,7 @@ it('a stranger that is alone in the class of the coordinator cannot sit on chunk
   expect(record.state).toBe('COMPLETED')
 })
 
-it.each([[['a']], [['a', 'b', 'c']]])('proven workers %j, each alone in its class, do no work for nothing', names => {
+it.each([[['a']], [['a', 'b', 'c']]])('proven workers %j, each alone in its class, get no unverifiable work', names => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   for (const name of names) net.addWorker(name, { taskMs: 1000, slots: 2, network: name, numericClass: name })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
@@ -199,7 +199,7 @@ it.each([[['a']], [['a', 'b', 'c']]])('proven workers %j, each alone in its clas
   expect(record.state).toBe('COMPLETED')
 })
 
-it('nor do the only two of a class that disagree', () => {
+it('bounds wasted runs when the only two hosts of a class disagree', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   const rare = { taskMs: 1000, slots: 1, numericClass: 'rare' }
   net.addWorker('w', { ...rare, network: 'w' })
@@ -216,7 +216,7 @@ it('nor do the only two of a class that disagree', () => {
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('nor do two classes in turns, where the app gives another result each time', () => {
+it('bounds runs of a nondeterministic chunk that alternates between two classes', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true, erratic: () => true })
   for (let i = 0; i < 8; i++) net.addWorker(`w${i}`, { taskMs: 100, network: `w${i}`, numericClass: `c${i % 2}` })
   const record = simulatedJob(ID, { replicas: undefined }, 50_000_000_000n, { determinism: 'class' })
@@ -227,12 +227,12 @@ it('nor do two classes in turns, where the app gives another result each time', 
   expect(record.executions).toBeLessThan(60)
 })
 
-it('two strangers that claim the class of the coordinator one after the other do not check each other', () => {
+it('colluders that join the class of the coordinator in sequence cannot verify each other', () => {
   const net = withUsualHosts({ numericClass: 'rare' })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
   const liar = { taskMs: 50, slots: 8, numericClass: 'rare', coalition: 'x', lies: true }
   net.addWorker('x0', { ...liar, taskMs: 3000, network: 'x0' })
-  // with a few right results, two that agree are credible
+  // A few passes make two agreeing workers credible.
   const apps = { [appClass(record.spec.app)]: { passes: 4, at: net.now } }
   for (const name of LIARS) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
   net.quiet(500)
@@ -243,7 +243,7 @@ it('two strangers that claim the class of the coordinator one after the other do
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('a stranger that joins the only worker of the class of the coordinator does not stop a job that rests on it', () => {
+it('an attacker joining the only worker in the class of the coordinator cannot stall the job', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'w0', unchecked: true })
   for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: name })
   net.addWorker('x', { taskMs: 50, network: 'x', numericClass: 'w0', lies: true })
@@ -254,7 +254,7 @@ it('a stranger that joins the only worker of the class of the coordinator does n
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('workers that are away after a break do not count for liars that claim a class without a name', () => {
+it('offline workers do not count towards an empty class name claimed by attackers', () => {
   const { net, record, claim } = pool([], LIARS)
   for (const [place, name] of HONEST.entries())
     net.addWorker(name, { taskMs: 1500 + 50 * place, slots: 2, network: name, numericClass: 'usual' })
@@ -262,7 +262,7 @@ it('workers that are away after a break do not count for liars that claim a clas
   net.submit(record, 50)
   net.quiet(4000)
   const bringBack = cut(net, HONEST)
-  // nothing of this is about the platform of the job
+  // No part of this claim applies to the job's platform.
   claim('; x')
   net.quiet(8000)
   bringBack(HONEST)

@@ -21,11 +21,11 @@ function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
   add('x0')
   net.quiet(500)
   net.submit(record, 24)
-  // it has its leases by then, and no result yet
+  // By then it has leases but no results.
   net.run(15)
   for (let i = 0; i < 7; i++) add(`w${i}`, { taskMs, slots: 1 })
   const attemptsOf = (chunk: number) => net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts ?? []
-  /** how many of the coalition have a chunk to themselves; 0 where another has it too */
+  /** Number of colluders on a chunk, or 0 if an honest host also has it. */
   const alone = (chunk: number): number =>
     attemptsOf(chunk).every(({ worker }) => worker.startsWith('x')) ? attemptsOf(chunk).length : 0
   const giveBack = (peer: string, attempt: AttemptId): void => {
@@ -35,8 +35,8 @@ function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
   return { net, record, add, alone, giveBack }
 }
 
-describe('hosts that keep themselves free for the copies of late chunks have no lie accepted', () => {
-  it('when one is bound to a lie, and shows it only where its accomplice has the copy', () => {
+describe('colluders that stay idle for speculative copies get no wrong result accepted', () => {
+  it('by revealing only when an accomplice has the copy', () => {
     const { net, record, add, alone, giveBack } = hoarded(1000, LIAR)
     const handle = net.onCoordinator.bind(net)
     const held = new Map<CoordinatorEvent & { kind: 'message' }, AttemptId>()
@@ -64,7 +64,7 @@ describe('hosts that keep themselves free for the copies of late chunks have no 
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('when three wait until they have a chunk to themselves', () => {
+  it('by waiting until three of them have a chunk to themselves', () => {
     const { net, add, alone } = hoarded(1000, { taskMs: 1e9, slots: 100 })
     net.run(1000)
     add('x1')
@@ -83,7 +83,7 @@ describe('hosts that keep themselves free for the copies of late chunks have no 
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('when their quick lies make the honest audits of these look late', () => {
+  it('by making honest audits look late with instant forgeries', () => {
     const { net, add } = hoarded(20_000, LIAR)
     net.run(1000)
     add('x1')
@@ -92,7 +92,7 @@ describe('hosts that keep themselves free for the copies of late chunks have no 
   })
 })
 
-it('a result whose batch passed while the checker waited for the files of a copy is not left waiting', () => {
+it('decides a result whose batch passed while the result checker awaited the files of a copy', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const manifest = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
   const record = simulatedJob(ID, { replicas: undefined }, 900_000_000_000n, manifest)
@@ -126,7 +126,7 @@ it('a result whose batch passed while the checker waited for the files of a copy
   expect(record.state).toBe('COMPLETED')
 })
 
-describe('three hosts of ten that alone are proven', () => {
+describe('three colluders that are the only proven hosts of ten', () => {
   function lies(passes: number, shunsOthers: boolean): readonly number[] {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const record = simulatedJob(ID, { replicas: undefined }, 900_000_000_000n)

@@ -33,7 +33,7 @@ function run(
   return { network, job }
 }
 
-/** Honest workers, each with bits of its own. */
+/** Honest workers whose results differ bitwise. */
 function different(count: number): Record<string, WorkerBehaviour> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`w${i}`, { taskMs: 100, bits: String(i) }]))
 }
@@ -43,7 +43,7 @@ function strikes(network: SimulatedNetwork): readonly string[] {
 }
 
 describe('a fuzzy app', () => {
-  it.each([undefined, 2, 3])('counts results that are alike as the same, and pays for them (replicas %s)', replicas => {
+  it.each([undefined, 2, 3])('accepts and pays equivalent results (replicas %s)', replicas => {
     const { network, job } = run(1, { manifest: FUZZY, workers: different(4), config: { replicas } })
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 40, decided: 40, disputes: 0 })
     expect(strikes(network)).toEqual([])
@@ -55,14 +55,14 @@ describe('a fuzzy app', () => {
     ).toBe(job.record.spent)
   })
 
-  it('is run alone by proven workers, and audited', () => {
+  it('runs unreplicated on proven workers, with audits', () => {
     const { job } = run(2, { manifest: FUZZY, workers: different(3), chunks: 300 })
     expect(job.record.state).toBe('COMPLETED')
     expect(job.record.executions / 300).toBeLessThan(1.6)
     expect(job.record.checks.audits).toBeGreaterThan(0)
   })
 
-  it.each([3, 4, 5])('strikes whoever is not like the reference run, and nobody else (seed %i)', seed => {
+  it.each([3, 4, 5])('strikes only workers that differ from the reference run (seed %i)', seed => {
     const { network, job } = run(seed, {
       manifest: FUZZY,
       workers: { ...different(3), liar: { taskMs: 50, lies: true } }
@@ -73,7 +73,7 @@ describe('a fuzzy app', () => {
     expect(network.earned('liar')).toBe(0n)
   })
 
-  it('strikes nobody for a result that its comparator cannot read, and does not pay for it', () => {
+  it('neither strikes nor pays for a result that the comparator cannot read', () => {
     const { network, job } = run(6, {
       manifest: FUZZY,
       workers: { ...different(3), garbler: { taskMs: 50, bits: 'g', garbles: true } }
@@ -83,7 +83,7 @@ describe('a fuzzy app', () => {
     expect(network.earned('garbler')).toBe(0n)
   })
 
-  it('fails by its own fault when its comparator gives no answer even about a reference run', () => {
+  it('fails if the comparator fails even on a reference run', () => {
     const { network, job } = run(7, {
       manifest: FUZZY,
       workers: different(3),
@@ -96,7 +96,7 @@ describe('a fuzzy app', () => {
     expect(strikes(network)).toEqual([])
   })
 
-  it('runs chunks again whose results cannot be fetched to be compared', () => {
+  it('reruns chunks whose results cannot be fetched for comparison', () => {
     const { network, job } = run(8, {
       manifest: FUZZY,
       workers: { ...different(3), keeper: { taskMs: 50, bits: 'k', withholds: true } },
@@ -108,10 +108,7 @@ describe('a fuzzy app', () => {
   })
 })
 
-/**
- * What a checker refuses is half of a fault of the coordinator in the eyes of the worker, unless somebody's other
- * result was shown to it.
- */
+/** A worker counts a result checker's rejection as half a coordinator fault, unless it is shown a competing result. */
 function refusedByHalf(network: SimulatedNetwork, name: string): boolean {
   const { records, earnings } = network.worker(name)
   const refused = earnings.get('coordinator')?.rejected ?? 0
@@ -120,14 +117,14 @@ function refusedByHalf(network: SimulatedNetwork, name: string): boolean {
 }
 
 describe('a self-checked app', () => {
-  it('runs each chunk once, and its checker is enough', () => {
+  it('runs each chunk once and relies on the result checker', () => {
     const { network, job } = run(11, { manifest: CHECKED, workers: different(3) })
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 40, executions: 40, disputes: 0 })
     expect(network.resultChecks).toHaveLength(40)
     expect(network.wrong(ID)).toEqual([])
   })
 
-  it('strikes whoever gives what the checker finds wrong', () => {
+  it('strikes workers whose results the checker rejects', () => {
     const { network, job } = run(12, {
       manifest: CHECKED,
       workers: { ...different(2), liar: { taskMs: 20, lies: true } }
@@ -138,7 +135,7 @@ describe('a self-checked app', () => {
     expect(refusedByHalf(network, 'liar')).toBe(true)
   })
 
-  it('strikes nobody for what the checker cannot read', () => {
+  it('gives no strike for a result that the checker cannot read', () => {
     const { network, job } = run(13, {
       manifest: CHECKED,
       workers: { ...different(2), garbler: { taskMs: 20, bits: 'g', garbles: true } }
@@ -149,7 +146,7 @@ describe('a self-checked app', () => {
     expect(refusedByHalf(network, 'garbler')).toBe(true)
   })
 
-  it('fails by its own fault when its checker cannot judge a reference run', () => {
+  it('fails if the checker fails on a reference run', () => {
     const { network, job } = run(14, {
       manifest: CHECKED,
       workers: different(2),
@@ -161,7 +158,7 @@ describe('a self-checked app', () => {
   })
 })
 
-describe('an app of one numeric class', () => {
+describe('an app with class determinism', () => {
   const ofClass = (numericClass: string, count: number): Record<string, WorkerBehaviour> =>
     Object.fromEntries(
       Array.from({ length: count }, (_, i) => [
@@ -170,7 +167,7 @@ describe('an app of one numeric class', () => {
       ])
     )
 
-  it('compares within the class alone, so that nobody is struck for other bits', () => {
+  it('compares only within a class, so differences between classes cause no strikes', () => {
     const { network, job } = run(21, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 4), ...ofClass('b', 4) },
@@ -182,7 +179,7 @@ describe('an app of one numeric class', () => {
     expect(network.earned('a0') > 0n && network.earned('b0') > 0n).toBe(true)
   })
 
-  it('would be disputed for good if it were declared bitwise', () => {
+  it('stays disputed if declared bitwise', () => {
     const { job } = run(21, {
       manifest: {},
       workers: { ...ofClass('a', 4), ...ofClass('b', 4) },
@@ -194,7 +191,7 @@ describe('an app of one numeric class', () => {
     expect(job.record.state).not.toBe('COMPLETED')
   })
 
-  it('has no worker refuse the coordinator, whose users may all make such apps', () => {
+  it('does not make workers refuse the coordinator when misdeclared as bitwise', () => {
     const { network, job } = run(5, { manifest: {}, workers: different(6), chunks: 200, config: { replicas: 2 } })
     expect(job.record.state).toBe('COMPLETED')
     for (const name of Object.keys(different(6))) {
@@ -205,7 +202,7 @@ describe('an app of one numeric class', () => {
     }
   })
 
-  it('catches liars within the class', () => {
+  it('detects malicious workers within a class', () => {
     const { network, job } = run(22, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 6), liar: { taskMs: 50, numericClass: 'a', lies: true } },
@@ -218,7 +215,7 @@ describe('an app of one numeric class', () => {
   it.each([
     ['one', { ...ofClass('a', 15) }],
     ['several', { ...ofClass('a', 9), ...ofClass('b', 6) }]
-  ])('begins no chunk among the few of a class beside %s, who may all be of one coalition', (_, others) => {
+  ])('starts no chunk in a class small enough to be a coalition (other classes: %s)', (_, others) => {
     const liars = Object.fromEntries(
       Array.from({ length: 5 }, (_, i) => [
         `x${i}`,
@@ -235,7 +232,7 @@ describe('an app of one numeric class', () => {
     for (const name of Object.keys(liars)) expect(network.earned(name)).toBe(0n)
   })
 
-  it('begins no chunk in the largest of many classes either, when it may be that of a coalition', () => {
+  it('starts no chunk even in the largest class if it could be a coalition', () => {
     const liars = Object.fromEntries(
       Array.from({ length: 4 }, (_, i) => [
         `x${i}`,
@@ -252,7 +249,7 @@ describe('an app of one numeric class', () => {
     expect(network.ran.size).toBe(0)
   })
 
-  it('runs on machines of many classes where the submitter believes any workers that agree', () => {
+  it('runs across many classes with a fixed replica count', () => {
     const { job } = run(30, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 3), ...ofClass('b', 3), ...ofClass('c', 3), ...ofClass('d', 1) },
@@ -262,7 +259,7 @@ describe('an app of one numeric class', () => {
     expect(job.record.state).toBe('COMPLETED')
   })
 
-  it('does not ask a coordinator of another class, and begins nothing that nobody could check', () => {
+  it('starts no chunk that neither workers nor the coordinator can verify', () => {
     const { network, job } = run(23, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 1), ...ofClass('b', 1) },
@@ -275,7 +272,7 @@ describe('an app of one numeric class', () => {
     expect(waiting?.code).toBe('NUMERIC_CLASS_DIFFERS')
   })
 
-  it('is checked by a coordinator of its class; others say why they get nothing', () => {
+  it('uses only the worker that shares the class of the coordinator', () => {
     const { network, job } = run(24, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 1), ...ofClass('b', 1) },
@@ -286,7 +283,7 @@ describe('an app of one numeric class', () => {
     expect(network.earned('b0') > 0n).toBe(true)
   })
 
-  it('tells an awarded worker of a lonely class why it gets nothing', () => {
+  it('explains why a worker alone in its class gets no chunks', () => {
     const { network, job } = run(25, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 1), ...ofClass('b', 2) },
@@ -298,7 +295,7 @@ describe('an app of one numeric class', () => {
     expect(refused?.reasons.map(({ code }) => code)).toEqual(['NUMERIC_CLASS_DIFFERS'])
   })
 
-  it('begins a chunk anew when the class it was begun in has left', () => {
+  it('restarts a chunk when its class loses its workers', () => {
     const workers = {
       ...ofClass('a', 1),
       gone: { taskMs: 100, numericClass: 'a', bits: 'a', diesAt: 1_002_900 },
@@ -315,7 +312,7 @@ describe('an app of one numeric class', () => {
     expect(strikes(network)).toEqual([])
   })
 
-  it('leaves out machines that do not say their class', () => {
+  it('excludes workers that declare no class', () => {
     const { network, job } = run(27, {
       manifest: { determinism: 'class' },
       workers: { mute1: { taskMs: 10 }, mute2: { taskMs: 10 } },
@@ -330,8 +327,8 @@ describe('an app of one numeric class', () => {
   })
 })
 
-describe('an app whose results differ each time', () => {
-  it('is run by the coordinator itself; strangers are told why not', () => {
+describe('a nondeterministic app', () => {
+  it('runs on the coordinator and refuses untrusted workers with a reason', () => {
     const { network, job } = run(31, { manifest: { determinism: 'none' }, workers: different(2), chunks: 5 })
     expect(job.record).toMatchObject({ state: 'COMPLETED', executions: 5 })
     expect([...network.ran.values()]).toEqual([])

@@ -5,7 +5,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-/** Two machines of the owner in the middle of a job. */
+/** Two own workers in the middle of a job. */
 function atWork(): SimulatedNetwork {
   const net = new SimulatedNetwork(1)
   for (const name of ['laptop', 'desktop']) net.addWorker(name, { taskMs: 2000 })
@@ -18,7 +18,7 @@ function atWork(): SimulatedNetwork {
 
 const runningOn = (net: SimulatedNetwork, peer: string): number => net.coordinator.workers.get(peer)?.inFlight.size ?? 0
 
-it('a dismissed machine finishes what it runs, and gets work again only when it is taken back', () => {
+it('a dismissed worker finishes its tasks and gets no more until readmitted', () => {
   const net = atWork()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true })
   expect(runningOn(net, 'laptop')).toBeGreaterThan(0)
@@ -33,7 +33,7 @@ it('a dismissed machine finishes what it runs, and gets work again only when it 
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
 
-it('a machine that is dismissed while its bid waits for the end of a round gets nothing by it', () => {
+it('a worker dismissed while its bid is pending gets no award', () => {
   const net = atWork()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
   const job = net.coordinator.jobs.get(ID)
@@ -45,7 +45,7 @@ it('a machine that is dismissed while its bid waits for the end of a round gets 
   expect(job.awards.has('laptop')).toBe(false)
 })
 
-it('what a machine runs goes to others when it is dismissed at once', () => {
+it('immediate dismissal reassigns running tasks', () => {
   const net = atWork()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
   expect(runningOn(net, 'laptop')).toBe(0)
@@ -53,7 +53,7 @@ it('what a machine runs goes to others when it is dismissed at once', () => {
   expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', disputes: 0 })
 })
 
-it('a coordinator whose disk is full gives out no work, and goes on when there is room', () => {
+it('a coordinator with a full disk stops leasing until space is freed', () => {
   const net = atWork()
   net.onCoordinator({ kind: 'disk', isFull: true })
   net.quiet(20_000)
@@ -65,7 +65,7 @@ it('a coordinator whose disk is full gives out no work, and goes on when there i
   expect(job?.record.state).toBe('COMPLETED')
 })
 
-it('a worker that is banned while its bid waits for the end of a round gets nothing by it', () => {
+it('a worker banned while its bid is pending gets no award', () => {
   const net = new SimulatedNetwork(1)
   net.addWorker('liar', { taskMs: 500, slots: 1, attests: () => new Uint8Array(64) })
   net.submit(simulatedJob(ID, { replicas: 1 }), 60)

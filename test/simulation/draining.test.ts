@@ -6,7 +6,7 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
 describe('a draining worker', () => {
-  it('gives back at once what it has not begun, and finishes and commits what runs', () => {
+  it('declines queued leases immediately and completes running ones', () => {
     const network = new SimulatedNetwork(41)
     network.addWorker('w1', { taskMs: jobId => (jobId === ID ? 3000 : 60) })
     leaseAhead(network, 'w1')

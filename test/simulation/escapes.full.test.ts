@@ -8,7 +8,7 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const OTHER = 'j-bbbbbbbbbbbbbbbb'
 
-/** Two honest workers, and these names, all proven. */
+/** Two honest workers. They and the peers in `names` are proven. */
 function provenPool(...names: readonly string[]) {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
@@ -19,7 +19,7 @@ function provenPool(...names: readonly string[]) {
   return { net, record }
 }
 
-/** A worker declines the leases of the first job that it wants to. */
+/** Makes a worker decline selected chunks of the first job. */
 function declines(net: SimulatedNetwork, worker: string, wants: (chunk: number) => boolean): void {
   const handle = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
@@ -30,7 +30,7 @@ function declines(net: SimulatedNetwork, worker: string, wants: (chunk: number) 
   }
 }
 
-it('a lie is found when another key of its host is caught that had declined its chunk', () => {
+it('revokes a wrong result when a sibling key that declined its chunk is penalized', () => {
   const { net, record } = provenPool('first', 'next')
   net.addWorker('first', { taskMs: 2000, network: 'one', lies: ({ ran }) => ran === 3 })
   let lies = false
@@ -49,7 +49,7 @@ it('a lie is found when another key of its host is caught that had declined its 
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-it('a liar does not get away from an audit by a strike in the job of a member', () => {
+it('a strike in the job of a member does not let a malicious worker evade an audit', () => {
   const { net, record } = provenPool('liar')
   const lies = ({ ran }: { readonly ran: number }) => ran === 3 || ran > 20
   net.addWorker('liar', { taskMs: id => (id === ID ? 2000 : 10), slots: 1, network: 'one', asksForPay: true, lies })
@@ -57,7 +57,7 @@ it('a liar does not get away from an audit by a strike in the job of a member', 
   net.submit(record, 160)
   net.run(45_000)
   expect(net.wrong(ID).map(index => net.coordinator.jobs.get(ID)?.chunks[index]?.state)).toEqual(['DECIDED'])
-  // its lie in the other job is shown once a batch is, whose audit then waits for a busy worker
+  // Delay its wrong result in the other job until a batch is revealed whose audit waits for a busy worker.
   const handle = net.onCoordinator.bind(net)
   const held: CoordinatorEvent[] = []
   net.onCoordinator = event => {

@@ -22,8 +22,8 @@ function account(network: SimulatedNetwork): JobCosts {
   return accountant.result()
 }
 
-describe('an explanation', () => {
-  it('shows, while a job runs, what each worker would cost and what came of its bid', () => {
+describe('job explanation', () => {
+  it('shows the score and bid outcome of each worker while the job runs', () => {
     const network = new SimulatedNetwork(71)
     network.addWorker('cheap', { taskMs: 2000 })
     network.addWorker('dear', { taskMs: 2000, priceLevel: 2000 })

@@ -9,7 +9,7 @@ import type { WorkerBehaviour } from './simulated-worker.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const BUDGET = 90_000_000_000n
 
-/** Runs a job on five proven workers, of which one lies in every other chunk that it begins. */
+/** Runs a job on five proven workers, one of which forges every second chunk that it starts. */
 function expectNoLieAccepted(net: SimulatedNetwork, record: JobRecord): void {
   const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
@@ -23,10 +23,10 @@ function expectNoLieAccepted(net: SimulatedNetwork, record: JobRecord): void {
   expect(net.wrong(ID)).toEqual([])
 }
 
-describe('a worker that fails an audit without a strike has no lie of its batch accepted', () => {
+describe('an audit that fails without a strike lets no wrong result of its batch pass', () => {
   it.each<[string, Partial<ResultsChecked>]>([
-    ['when the comparator cannot read its lies', { verdict: 'failed' }],
-    ['when it keeps the files of its lies from the comparator', { verdict: undefined, unavailableAt: ['liar'] }]
+    ['when the comparator cannot read the wrong results', { verdict: 'failed' }],
+    ['when the worker withholds files from the comparator', { verdict: undefined, unavailableAt: ['liar'] }]
   ])('%s', (_, instead) => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     const handle = net.onCoordinator.bind(net)
@@ -37,14 +37,14 @@ describe('a worker that fails an audit without a strike has no lie of its batch 
     expectNoLieAccepted(net, simulatedJob(ID, { replicas: undefined }, BUDGET, manifest))
   })
 
-  it('when accomplices have contradicted each other until the app gets the blame', () => {
+  it('when accomplices contradict each other to shift the blame to the app', () => {
     const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
     const checks = { ...record.checks, comparisons: 20, disagreements: 10 }
     expectNoLieAccepted(new SimulatedNetwork(1, { unchecked: true }), { ...record, checks })
   })
 })
 
-it('unpaid results of such a worker are checked after all, and paid where they are right', () => {
+it('rechecks unpaid results after a failed audit without a strike and pays the correct ones', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
@@ -61,7 +61,7 @@ it('unpaid results of such a worker are checked after all, and paid where they a
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('the files of a revoked result do not stand for those of the next one', () => {
+it('the files of a revoked result do not satisfy the fetch of its replacement', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
@@ -81,7 +81,7 @@ it('the files of a revoked result do not stand for those of the next one', () =>
   net.submit(record, 8)
   net.run(10_000)
   expect(net.wrong(ID)).toEqual([0])
-  // it sends slowly, and has itself struck meanwhile
+  // It uploads slowly and provokes a strike meanwhile.
   isCaught = true
   net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined }, BUDGET), 1)
   net.run(50)

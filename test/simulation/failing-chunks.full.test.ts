@@ -11,7 +11,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const isBad = (chunk: number): boolean => chunk % 3 > 0
 const LIAR: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
 
-/** Ten proven hosts, of which so many behave in this way. */
+/** Ten proven hosts, the first `odd` of them with the given behaviour. */
 function tenHosts(
   odd: number,
   how: Partial<WorkerBehaviour>,
@@ -57,29 +57,32 @@ it.each([
   ['EXIT_NONZERO', []],
   ['EXIT_NONZERO', ['wasm']],
   ['TIMEOUT', ['wasm']]
-] as const)('a host is caught that makes up results where the app fails with %s (%j here)', (code, platforms) => {
-  const net = tenHosts(1, LIAR, platforms)
-  failAtHonest(net, { code })
-  failHere(net, code)
-  expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
-  expect(caughtHosts(net)).toEqual(['host x0'])
-})
+] as const)(
+  'penalizes a host that forges results for chunks failing with %s (coordinator platforms %j)',
+  (code, platforms) => {
+    const net = tenHosts(1, LIAR, platforms)
+    failAtHonest(net, { code })
+    failHere(net, code)
+    expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
+    expect(caughtHosts(net)).toEqual(['host x0'])
+  }
+)
 
-it('so it is where the app ends its sandbox', () => {
+it('rejects forged results for chunks that crash the sandbox', () => {
   const net = tenHosts(1, LIAR, ['wasm'])
   failAtHonest(net, failure('node'))
   failHere(net, 'SANDBOX_CRASHED', 'node')
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
 })
 
-it('its audit is not drawn again and again until an accomplice has it', () => {
+it('does not redraw a failing audit until it reaches an accomplice', () => {
   const net = tenHosts(3, LIAR, [])
   failAtHonest(net, {})
   expect(run(net, 150).state).toBe('COMPLETED')
   expect(caughtHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
 
-it('a lie does not count for having waited long for a run at the coordinator', () => {
+it('a long wait for a reference run does not validate a wrong result', () => {
   const net = tenHosts(3, LIAR, ['wasm'])
   failAtHonest(net, {})
   const hear = net.onCoordinator.bind(net)
@@ -90,33 +93,36 @@ it('a lie does not count for having waited long for a run at the coordinator', (
   expect(waiting.filter(({ quorum, epoch }) => quorum > epoch + 1).map(({ index }) => index)).toEqual([])
 })
 
-it('three liars of ten do not end a job with chunks for which the others have no room', () => {
+it('three colluders of ten cannot complete chunks too large for the other hosts', () => {
   const net = tenHosts(3, LIAR, [])
   failAtHonest(net, { givenBack: reason('DISK_TOO_SMALL', '') })
   expect(run(net, 60, 90_000).state).toBe('STALLED')
 })
 
-it.each([[[]], [['wasm']]])('three hosts of ten have nobody caught by saying that the app fails (%j here)', here => {
-  const net = tenHosts(3, { failsWith: 'app' }, here)
-  expect(run(net, 90).state).toBe('COMPLETED')
-  expect(caughtHosts(net)).toEqual([])
-})
+it.each([[[]], [['wasm']]])(
+  'false failure reports by three of ten hosts penalize nobody (coordinator platforms %j)',
+  here => {
+    const net = tenHosts(3, { failsWith: 'app' }, here)
+    expect(run(net, 90).state).toBe('COMPLETED')
+    expect(caughtHosts(net)).toEqual([])
+  }
+)
 
-it('nobody is caught where the app fails at the coordinator alone', () => {
+it('penalizes nobody if the app fails only on the coordinator', () => {
   const net = tenHosts(0, {}, ['wasm'])
   failHere(net, 'EXIT_NONZERO')
   expect(run(net, 400).failed).toBeGreaterThan(0)
   expect(caughtHosts(net)).toEqual([])
 })
 
-it('nor where three hosts of ten say so too', () => {
+it('penalizes nobody if the app fails on the coordinator and three of ten hosts', () => {
   const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
   failHere(net, 'TIMEOUT')
   expect(run(net, 300).state).toBe('COMPLETED')
   expect(caughtHosts(net)).toEqual([])
 })
 
-it('nor where it fails at the coordinator after a restart, before the others are back', () => {
+it('penalizes nobody if a reference run fails after a restart, before workers reconnect', () => {
   const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
   const hear = net.onCoordinator.bind(net)
   let wasRestarted = false
@@ -136,18 +142,22 @@ it('nor where it fails at the coordinator after a restart, before the others are
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
 
-it.each([[[]], [['wasm']]])('nobody is caught where the app fails now and then at trusted workers (%j here)', here => {
-  const net = tenHosts(0, {}, here, ['w0', 'w1', 'w2'])
-  const hear = net.onWorker.bind(net)
-  net.onWorker = (name, event) => {
-    const fails = event.kind === 'task-done' && net.coordinator.config.trusted.has(name) && net.random.fraction() < 0.5
-    hear(name, fails ? { ...event, result: failure('app') } : event)
+it.each([[[]], [['wasm']]])(
+  'penalizes nobody if the app is flaky on trusted workers (coordinator platforms %j)',
+  here => {
+    const net = tenHosts(0, {}, here, ['w0', 'w1', 'w2'])
+    const hear = net.onWorker.bind(net)
+    net.onWorker = (name, event) => {
+      const fails =
+        event.kind === 'task-done' && net.coordinator.config.trusted.has(name) && net.random.fraction() < 0.5
+      hear(name, fails ? { ...event, result: failure('app') } : event)
+    }
+    expect(run(net, 300).state).toBe('COMPLETED')
+    expect(caughtHosts(net)).toEqual([])
   }
-  expect(run(net, 300).state).toBe('COMPLETED')
-  expect(caughtHosts(net)).toEqual([])
-})
+)
 
-it.each([2, 9])('a host that makes up results is caught beside %i trusted workers', count => {
+it.each([2, 9])('penalizes a host that forges results in a pool with %i trusted workers', count => {
   const trusted = Array.from({ length: count }, (_, i) => `w${i + 1}`)
   const net = tenHosts(1, LIAR, [], trusted)
   failAtHonest(net, {})
@@ -155,7 +165,7 @@ it.each([2, 9])('a host that makes up results is caught beside %i trusted worker
   expect(caughtHosts(net)).toEqual(['host x0'])
 })
 
-/** Thirty new hosts and a coordinator that cannot run the app. So many say at once that it fails. */
+/** Thirty unproven hosts and no reference runs. The first `failing` hosts report failure immediately. */
 function thirtyHosts(failing: number, failsWith: 'app' | 'node'): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < 30; i++) {
@@ -169,11 +179,11 @@ it.each([
   [2, 'app'],
   [9, 'app'],
   [9, 'node']
-] as const)('%i hosts of thirty fail no chunk by blaming the %s', (failing, failsWith) => {
+] as const)('%i of thirty hosts cannot fail a chunk by blaming the %s', (failing, failsWith) => {
   expect(run(thirtyHosts(failing, failsWith), 40)).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
 
-it('a broken app fails soon among thirty hosts, and not each of its chunks at ten of them', () => {
+it('a broken app fails fast among thirty hosts, without ten runs per chunk', () => {
   const net = thirtyHosts(30, 'app')
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n)
   let runs = 0
@@ -189,7 +199,7 @@ it('a broken app fails soon among thirty hosts, and not each of its chunks at te
   expect(runs).toBeLessThan(7 * 300)
 })
 
-it('three hosts of ten fail no chunk of a job with replicas, where one leaves for want of the image', () => {
+it('three of ten hosts cannot fail a replicated chunk when one reports a missing image', () => {
   const net = tenHosts(3, { failsWith: 'app', taskMs: 1 }, [])
   const hear = net.onWorker.bind(net)
   const result = { ...failure('node'), code: 'IMAGE_UNAVAILABLE' } as TaskResult

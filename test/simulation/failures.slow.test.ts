@@ -13,8 +13,8 @@ import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-describe('the end of a job', () => {
-  it('gives back what a defect left reserved, and says so', () => {
+describe('ending a job', () => {
+  it('releases and logs leaked holds', () => {
     const network = new SimulatedNetwork(61)
     network.submit(simulatedJob(ID), 3)
     const { ledger } = network.coordinator
@@ -34,7 +34,7 @@ describe('the end of a job', () => {
     expect(network.notes).toContainEqual(expect.stringMatching(/a defect/))
   })
 
-  it('finds nothing left reserved when all went well', () => {
+  it('finds no leaked holds after a normal run', () => {
     const network = new SimulatedNetwork(62)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 1000 })
     network.submit(simulatedJob(ID), 10)
@@ -45,8 +45,8 @@ describe('the end of a job', () => {
   })
 })
 
-describe('a failure', () => {
-  it('of the way to a worker is not held against it: it gets the chunk again, after a while', () => {
+describe('failure handling', () => {
+  it('retries a transport failure on the same worker after a delay, without penalty', () => {
     const network = new SimulatedNetwork(63, { platforms: [] })
     network.addWorker('far', { taskMs: 100, failsWith: 'transport', failures: 2 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -57,7 +57,7 @@ describe('a failure', () => {
     expect(network.coordinator.reputations.get('far')).toMatchObject({ strikes: [], failedJobs: [] })
   })
 
-  it('of the way every time ends: the worker is asked four times', () => {
+  it('gives up on a worker after four transport failures', () => {
     const network = new SimulatedNetwork(64, { platforms: [] })
     network.addWorker('far', { taskMs: 100, failsWith: 'transport' })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -65,7 +65,7 @@ describe('a failure', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'STALLED', executions: 4 })
   })
 
-  it('of a chunk on nodes of three operators fails the chunk', () => {
+  it('fails a chunk after node failures at three operators', () => {
     const network = new SimulatedNetwork(65, { platforms: [] })
     for (const name of ['a1', 'a2', 'a3']) network.addWorker(name, { taskMs: 100, failsWith: 'node', operator: 'acme' })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -78,7 +78,7 @@ describe('a failure', () => {
     expect(record?.error?.message).toMatch(/three different operators/)
   })
 
-  it('of a node on three jobs opens its circuit; later one chunk at a time shows whether it works again', () => {
+  it('opens the circuit breaker after node failures in three jobs, then probes with one chunk', () => {
     const network = new SimulatedNetwork(66, { platforms: [] })
     network.addWorker('sick', { taskMs: 1000, failsWith: 'node', failures: 3 })
     const ids = ['a', 'b', 'c', 'd'].map(letter => `j-${letter.repeat(16)}`)
@@ -95,7 +95,7 @@ describe('a failure', () => {
     expect(network.coordinator.reputations.get('sick')?.failedJobs).toEqual([])
   })
 
-  it('of nodes on all jobs of one member takes no worker from others', () => {
+  it('does not let node failures in the jobs of one member open the circuit for others', () => {
     const network = new SimulatedNetwork(68, { platforms: [] })
     network.addWorker('w', { taskMs: 1000, failsWith: 'node', failures: 3 })
     network.onCoordinator({ kind: 'top-up', user: 'eve', amount: 10n ** 12n })
@@ -108,7 +108,7 @@ describe('a failure', () => {
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 
-  it('to say anything of its leases gives a worker ever longer pauses from the job, until it comes to a result', () => {
+  it('backs off a worker whose leases expire until it delivers a result', () => {
     const network = new SimulatedNetwork(67, { platforms: [] })
     let silent = true
     network.addWorker('deaf', {
@@ -120,7 +120,7 @@ describe('a failure', () => {
     network.submit(simulatedJob(ID, { replicas: 1 }), 5)
     const job = network.coordinator.jobs.get(ID) ?? expect.fail()
     network.run(600_000)
-    // three at once, then after about 1, 2 and 4 minutes
+    // Three immediately, then after about 1, 2 and 4 minutes.
     expect(job.record.executions).toBeGreaterThanOrEqual(5)
     expect(job.record.executions).toBeLessThanOrEqual(7)
     expect(job.record).toMatchObject({ state: 'STALLED', reason: { code: 'LEASES_EXPIRED' } })
@@ -136,7 +136,7 @@ describe('a failure', () => {
     expect(job.expiries.size).toBe(0)
   })
 
-  it('makes its chunk wait, twice as long each time, within bounds', () => {
+  it('uses capped exponential backoff with jitter', () => {
     const policy = { firstMs: 100, mostMs: 1000 }
     expect([1, 2, 3, 4, 5, 60].map(failures => backoff(policy, failures, 0.5))).toEqual([
       100, 200, 400, 800, 1000, 1000
@@ -145,8 +145,8 @@ describe('a failure', () => {
   })
 })
 
-describe('a chunk that is declined over and over', () => {
-  it('is leased less and less often, and keeps only the last of it in its record', () => {
+describe('a repeatedly declined chunk', () => {
+  it('backs off and keeps only its latest attempts', () => {
     const network = new SimulatedNetwork(67, { platforms: [] })
     network.addWorker('w1', { taskMs: 10_000 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -170,8 +170,8 @@ describe('a chunk that is declined over and over', () => {
   })
 })
 
-describe('strangers that want a job to fail or to stand still', () => {
-  it('have no chunk given up by coming back without their leases, again and again', () => {
+describe('denial of service by untrusted workers', () => {
+  it('repeatedly resuming without leases fails no chunk', () => {
     const network = new SimulatedNetwork(70)
     for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 30_000 })
     network.addWorker('forgetful', { taskMs: 10_000_000, isSilent: () => true })
@@ -186,7 +186,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it('have no record of a chunk grow by doing so with ever new keys, nor the chunk given up after that', () => {
+  it('dropping leases under new keys neither grows the chunk record nor fails the chunk', () => {
     const network = new SimulatedNetwork(82, { platforms: [], unchecked: true })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
     const job = network.coordinator.jobs.get(ID) ?? expect.fail()
@@ -207,7 +207,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it('have no chunk given up by saying that its app fails, where the coordinator can see for itself', () => {
+  it('false app failures fail no chunk if reference runs are possible', () => {
     const network = new SimulatedNetwork(75)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 500 })
     for (const name of ['x1', 'x2']) network.addWorker(name, { taskMs: 10, failsWith: 'app' })
@@ -216,35 +216,29 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it.runIf(FULL)(
-    'have no chunks wait for the coordinator, one after the other, by saying of all of them that their app fails',
-    () => {
-      const network = new SimulatedNetwork(78)
-      for (let i = 0; i < 10; i++) network.addWorker(`w${i}`, { taskMs: 500 })
-      for (const name of ['x1', 'x2']) network.addWorker(name, { taskMs: 10, failsWith: 'app', slots: 250 })
-      network.quiet(1000)
-      network.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 200)
-      network.run(600_000)
-      const { record } = network.coordinator.jobs.get(ID) ?? expect.fail()
-      expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
-      expect(record.referenceRuns).toBeLessThan(70)
-    }
-  )
+  it.runIf(FULL)('false app failures on every chunk do not serialize the job on the coordinator', () => {
+    const network = new SimulatedNetwork(78)
+    for (let i = 0; i < 10; i++) network.addWorker(`w${i}`, { taskMs: 500 })
+    for (const name of ['x1', 'x2']) network.addWorker(name, { taskMs: 10, failsWith: 'app', slots: 250 })
+    network.quiet(1000)
+    network.submit(simulatedJob(ID, { replicas: undefined }, 90_000_000_000n), 200)
+    network.run(600_000)
+    const { record } = network.coordinator.jobs.get(ID) ?? expect.fail()
+    expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+    expect(record.referenceRuns).toBeLessThan(70)
+  })
 
-  it.each(['app', 'node', 'transport'] as const)(
-    'have no chunk given up because it fails with many keys of one host (%s)',
-    failsWith => {
-      const network = new SimulatedNetwork(82, { platforms: [] })
-      for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 5000, network: `192.0.2.${i}` })
-      for (let i = 0; i < 16; i++)
-        network.addWorker(`x${i}`, { taskMs: 10, failsWith, operator: `o${i}`, network: '198.51.100.1' })
-      network.submit(simulatedJob(ID, { replicas: 2 }), 20)
-      network.run(600_000)
-      expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
-    }
-  )
+  it.each(['app', 'node', 'transport'] as const)('%s failures from many keys of one host fail no chunk', failsWith => {
+    const network = new SimulatedNetwork(82, { platforms: [] })
+    for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 5000, network: `192.0.2.${i}` })
+    for (let i = 0; i < 16; i++)
+      network.addWorker(`x${i}`, { taskMs: 10, failsWith, operator: `o${i}`, network: '198.51.100.1' })
+    network.submit(simulatedJob(ID, { replicas: 2 }), 20)
+    network.run(600_000)
+    expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
+  })
 
-  it('keep no chunk from their neighbours by failing it, where these are the only ones left', () => {
+  it('failing a chunk does not exclude other workers of the host if no others remain', () => {
     const network = new SimulatedNetwork(83, { platforms: [] })
     network.addWorker('x', { taskMs: 10, failsWith: 'node', network: '198.51.100.1' })
     network.submit(simulatedJob(ID, { replicas: 1 }), 5)
@@ -257,7 +251,7 @@ describe('strangers that want a job to fail or to stand still', () => {
   it.each([
     ['one key', 1],
     ['many keys of one host', 8]
-  ])('keep no job to themselves because only they are proven (%s)', (_, keys) => {
+  ])('the only proven host cannot monopolize a job (%s)', (_, keys) => {
     const network = new SimulatedNetwork(85, { platforms: [] })
     const record = simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 90_000_000_000n)
     const apps = { [appClass(record.spec.app)]: { passes: 30, at: network.now } }
@@ -272,7 +266,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it('keep no chunk that others disagree on by taking it and not letting go', () => {
+  it('hoarding a disputed chunk does not block it', () => {
     const network = new SimulatedNetwork(84, { platforms: [] })
     for (const name of ['w1', 'liar']) network.addWorker(name, { taskMs: 100, lies: name === 'liar' })
     network.submit(simulatedJob(ID, { replicas: 2 }), 1)
@@ -287,7 +281,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(network.wrong(ID)).toEqual([])
   })
 
-  it('keep no chunk from the machines of an operator by failing it in their name', () => {
+  it('failing a chunk under a spoofed operator name does not exclude that operator', () => {
     const network = new SimulatedNetwork(79, { platforms: [], trusted: ['w1', 'w2'] })
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 500, operator: 'farm' })
     network.addWorker('x', { taskMs: 10, failsWith: 'node', slots: 250, operator: 'farm' })
@@ -297,7 +291,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it('keep no chunk from the machines of an operator by finishing it in their name', () => {
+  it('finishing a chunk under a spoofed operator name does not exclude that operator', () => {
     const network = new SimulatedNetwork(80, { platforms: [], trusted: ['w1', 'w2'] })
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 500, operator: 'farm' })
     network.addWorker('x', { taskMs: 10, slots: 250, operator: 'farm' })
@@ -307,7 +301,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
   })
 
-  it('have a job remember only the last of them that let its leases expire', () => {
+  it('a job tracks lease expiries only for the most recent workers', () => {
     const network = new SimulatedNetwork(81)
     network.submit(simulatedJob(ID), 1)
     const job = network.coordinator.jobs.get(ID) ?? expect.fail()
@@ -316,7 +310,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(job.expiries.has('x1999')).toBe(true)
   })
 
-  it('make no record of a chunk grow with the files of their wrong results', () => {
+  it('file lists of wrong results are not stored in the chunk record', () => {
     const network = new SimulatedNetwork(76, { platforms: [] })
     for (let i = 0; i < 5; i++) network.addWorker(`x${i}`, { taskMs: 10, lies: true })
     const app = { determinism: 'self-checked', checker: 'app.wasm' } as const
@@ -328,7 +322,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(listed.filter(({ key }) => key.startsWith('chunk/'))).toEqual([])
   })
 
-  it('have a chunk run no more than some times, each with another result', () => {
+  it('a different result on every run causes a bounded number of runs', () => {
     const network = new SimulatedNetwork(77, { platforms: [] })
     for (let i = 0; i < 30; i++) network.addWorker(`x${i}`, { taskMs: 10, lies: true })
     network.submit(simulatedJob(ID, { replicas: 2 }), 1)
@@ -338,7 +332,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(record?.error?.message).toMatch(/no result has more votes/)
   })
 
-  it('keep the coordinator busy by no short message: it may have thousands of jobs, and be sent thousands a second', () => {
+  it('small messages trigger no job scans or repeated signing', () => {
     const network = new SimulatedNetwork(74, { unchecked: true })
     network.addWorker('w1', { taskMs: 5 })
     for (let i = 0; i < 100; i++)
@@ -357,7 +351,7 @@ describe('strangers that want a job to fail or to stand still', () => {
     expect(turn.sends.filter(({ message }) => message.receipt !== undefined).length).toBeLessThan(5)
   })
 
-  it('keep no chunk for minutes by taking many at once, also where right results may differ', () => {
+  it('hoarding many chunks does not delay a self-checked job for minutes', () => {
     const network = new SimulatedNetwork(73)
     network.addWorker('hoarder', { taskMs: 1_000_000_000, slots: 250 })
     network.quiet(1000)
@@ -372,8 +366,8 @@ describe('strangers that want a job to fail or to stand still', () => {
   })
 })
 
-describe('a job that nobody may run', () => {
-  it('is held because everyone is banned', () => {
+describe('a job without eligible workers', () => {
+  it('stalls if all workers are banned', () => {
     const network = new SimulatedNetwork(68, { platforms: [] })
     network.addWorker('liar', { taskMs: 100 })
     network.coordinator.reputations.set('liar', { ...newWorkerReputation('liar'), strikes: [network.now, network.now] })
@@ -385,7 +379,7 @@ describe('a job that nobody may run', () => {
     })
   })
 
-  it('is held because every bid is over its ceiling', () => {
+  it('stalls if every bid exceeds its price limit', () => {
     const network = new SimulatedNetwork(69, { platforms: [] })
     network.addWorker('dear', { taskMs: 100 })
     const record = simulatedJob(ID, { replicas: 1, maxPrice: '0' })

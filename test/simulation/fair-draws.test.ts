@@ -10,7 +10,7 @@ import type { WorkerBehaviour } from './simulated-worker.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const TASK_MS = 100
 
-/** Seven proven hosts, of which two cheat together, and a coordinator that cannot run the app. */
+/** Seven proven hosts, two of them colluding, and no reference runs. */
 function pool(record: JobRecord, liar: (net: SimulatedNetwork, job: () => Job) => Partial<WorkerBehaviour>) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const job = (): Job => net.coordinator.jobs.get(ID) as Job
@@ -24,7 +24,7 @@ function pool(record: JobRecord, liar: (net: SimulatedNetwork, job: () => Job) =
   return net
 }
 
-it('those who ask nothing are not left to check each other when the money of a job is spent', () => {
+it('zero-price colluders cannot verify each other once the budget is exhausted', () => {
   const price = 1000n * BigInt(TASK_MS)
   const record = simulatedJob(ID, { replicas: undefined, taskTimeout: 1, estimate: TASK_MS / 1000 }, 4n * price)
   const net = pool(record, (net, job) => ({
@@ -36,10 +36,10 @@ it('those who ask nothing are not left to check each other when the money of a j
   expect([record.state, record.reason?.code, net.wrong(ID)]).toEqual(['STALLED', 'BUDGET_EXHAUSTED', []])
 })
 
-it('a worker that was drawn for a check keeps it while its bid waits for the end of a round', () => {
+it('a drawn verifier keeps its check while its bid is pending', () => {
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
   const net = pool(record, () => ({ taskMs: 1, lies: true }))
-  // a key of the coalition that never answers keeps each round open to its end
+  // An unresponsive coalition key keeps each round open until its deadline.
   const onWorker = net.onWorker.bind(net)
   net.onWorker = (peer, event) => {
     if (peer !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) onWorker(peer, event)
@@ -49,7 +49,7 @@ it('a worker that was drawn for a check keeps it while its bid waits for the end
   const config = Object.assign(record.spec.config, { parallel: 0 })
   net.submit(record, 8)
   net.run(9000, ({ awards }) => awards.size > 0)
-  // as after a minute of work: the awards of those that came together end together
+  // As after a minute of work: awards granted together expire together.
   const job = net.coordinator.jobs.get(ID) as Job
   for (const [peer, award] of job.awards) {
     job.hostMs.set(peer, 10)
@@ -64,11 +64,11 @@ it('a worker that was drawn for a check keeps it while its bid waits for the end
   expect([...job.secondWorkers]).toEqual(drawn)
 })
 
-it('those who sleep cannot make the others too dear for a job, and have it to themselves', () => {
+it('colluders cannot price honest workers out by inflating run times', () => {
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, maxPrice: 'named' })
   Object.assign(record, { maxPrice: 1500n * BigInt(TASK_MS) })
   const net = pool(record, () => ({ priceLevel: 300 }))
-  // with many slots they have shown most of the first times
+  // With many slots, they supplied most of the early duration samples.
   record.runMs.push(100, 100, 100, 160, 160, 160, 160)
   net.submit(record, 100)
   net.quiet(50)
@@ -78,10 +78,10 @@ it('those who sleep cannot make the others too dear for a job, and have it to th
 it.each([
   [9, 1],
   [10, 2]
-])('among %i hosts that are not proven, a result needs %i checks drawn after it was shown', (hosts, checks) => {
+])('among %i unproven hosts, a result needs %i checks drawn after its reveal', (hosts, checks) => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
-  // enough to make three credible; keys that cheat together earn as many, and leave after their first lie
+  // Enough passes to make three credible. Colluding keys earn as many, then leave after one wrong result.
   const apps = { [appClass(record.spec.app)]: { passes: 3, at: net.now } }
   for (let i = 0; i < hosts; i++) {
     net.coordinator.reputations.set(`w${i}`, { ...newWorkerReputation(`w${i}`), passes: 3, apps })
@@ -93,7 +93,7 @@ it.each([
   expect([record.state, record.executions]).toEqual(['COMPLETED', 2 + checks])
 })
 
-it('a chunk on which many have lied runs until they are outvoted', () => {
+it('reruns a chunk with many wrong results until they are outvoted', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
   for (let i = 0; i < 7; i++) net.addWorker(`x${i}`, { taskMs: TASK_MS, lies: true, network: `x${i}` })
@@ -106,7 +106,7 @@ it('a chunk on which many have lied runs until they are outvoted', () => {
   expect(record.executions).toBeGreaterThan(14)
 })
 
-it('a chunk that has a result does not fail because three say that it ends their sandbox', () => {
+it('three reported sandbox crashes do not fail a chunk that has a result', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000 })
   for (let i = 0; i < 10; i++)
@@ -117,7 +117,7 @@ it('a chunk that has a result does not fail because three say that it ends their
   expect([record.state, record.executions]).toEqual(['COMPLETED', 7])
 })
 
-it('a job says that money is missing when it lasts only for a stranger that may begin no more chunks', () => {
+it('reports BUDGET_EXHAUSTED if the only affordable worker may start no more chunks', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['w0', 'w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
   proveAll(net)

@@ -20,7 +20,7 @@ function job(coordinator: string, chunks: number): PlannedJob {
   }
 }
 
-/** Honest workers between an honest coordinator and one that is not. */
+/** Honest workers shared by an honest and a Byzantine coordinator. */
 function between(name: string): Scenario {
   const behaviour = BYZANTINE_COORDINATORS.find(one => one.name === name)
   if (behaviour === undefined) throw new Error(`there is no coordinator ${name}`)
@@ -43,12 +43,12 @@ function between(name: string): Scenario {
   }
 }
 
-/** Its evidence looks like that against an app which gives other results each time. Its credit bounds what it takes. */
+/** Its evidence is indistinguishable from a nondeterministic app's. The credit limit bounds the loss. */
 const LOOKS_HONEST = 'slanderer'
 
 describe('honest workers', () => {
   it.each(BYZANTINE_COORDINATORS.flatMap(({ name }) => (name === LOOKS_HONEST ? [] : [[name]])))(
-    'end up refusing a %s, and go on for an honest coordinator',
+    'eventually refuse a %s and keep working for an honest coordinator',
     async name => {
       for (let seed = 1; seed <= SEEDS; seed++) {
         const {

@@ -4,11 +4,10 @@ import { availableParallelism } from 'node:os'
 import { fileURLToPath } from 'node:url'
 
 /**
- * Has a program do one item after the other, in as many processes as there are
- * cores, and tells of each as it is done, in any order. No item is begun any
- * more once `onResult` has returned false.
- * @param program see `serve`
- * @throws Error when a process dies, with the item it had
+ * Distributes items over a pool of child processes, by default one per core, and reports results in completion order.
+ * Starts no more items once `onResult` returns false.
+ * @param program a script that calls `serve`
+ * @throws Error naming the current item if a process dies
  */
 export async function farm<T extends Serializable, R>(
   program: URL,
@@ -46,7 +45,7 @@ export async function farm<T extends Serializable, R>(
   )
 }
 
-/** The other side: does every item its parent sends, until the parent goes. */
+/** Child side: processes items from the parent until it disconnects. */
 export function serve<T, R>(work: (item: T) => R | Promise<R>): void {
   process.on('message', (item: T) => {
     void Promise.resolve(work(item)).then(result => process.send?.(result))

@@ -59,21 +59,21 @@ async function mustHold(planned: Scenario): Promise<ReadonlyMap<string, number>>
   return counts
 }
 
-describe('what the simulation found', () => {
-  it('a dispute that voters decide is looked at again when the liars are banned', async () => {
+describe('regressions from randomized simulation', () => {
+  it('re-evaluates a voted dispute when the malicious workers are banned', async () => {
     const liars = [attacker('liar'), attacker('liar'), attacker('liar')]
     const counts = await mustHold(scenario([HONEST, HONEST, HONEST, ...liars], { jobs: [{ ...job, replicas: 3 }] }))
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
-  it('a lease that comes twice is run and paid once', async () => {
+  it('runs and pays a duplicated lease once', async () => {
     const counts = await mustHold(
       scenario([HONEST, HONEST], { troubles: { ...NO_TROUBLES, weather: { ...CLEAR, duplicate: 0.5 } } })
     )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
-  it('a coordinator that makes verdicts up makes no worker believe in money', async () => {
+  it('forged verdicts do not inflate the earnings of a worker', async () => {
     const coordinators = [
       { name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] },
       { name: 'z1', behaviour: BYZANTINE_COORDINATOR, runsReference: true, trusted: [] }
@@ -84,13 +84,13 @@ describe('what the simulation found', () => {
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
-  it('a worker that keeps a task for good does not keep the chunk', async () => {
+  it('a task that never finishes does not block its chunk', async () => {
     const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
     const counts = await mustHold(scenario([HONEST, HONEST, ...hoarders], {}))
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
-  it('no honest worker is struck because a message was lost or the coordinator slept', async () => {
+  it('lost messages and coordinator pauses cause no strikes', async () => {
     const counts = await mustHold(
       scenario([HONEST, HONEST, HONEST], {
         jobs: [{ ...job, chunks: 20 }],
@@ -101,7 +101,7 @@ describe('what the simulation found', () => {
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
-  it('a worker whose greeting is lost, or answered twice, works for its coordinator all the same', async () => {
+  it('workers tolerate lost or duplicated handshake messages', async () => {
     const weather = { ...CLEAR, drop: 0.1, duplicate: 0.3, reorder: 0.2 }
     const counts = await mustHold(
       scenario([HONEST, HONEST, HONEST], { troubles: { ...NO_TROUBLES, weather, crashes: 6 } })
@@ -110,7 +110,7 @@ describe('what the simulation found', () => {
     expect([...counts.keys()].filter(what => what.startsWith('honest worker refuses'))).toEqual([])
   })
 
-  it('a job that hoarders keep from being confirmed waits in the end, and says for whom', async () => {
+  it('stalls with TOO_FEW_WORKERS when hoarders prevent verification', async () => {
     const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
     const counts = await mustHold(
       scenario([HONEST, HONEST, ...hoarders], { jobs: [{ ...job, chunks: 3, replicas: undefined }] })
@@ -118,20 +118,17 @@ describe('what the simulation found', () => {
     expect(counts.get('job STALLED TOO_FEW_WORKERS')).toBe(SEEDS)
   })
 
-  it.each(['informed-coalition', 'lying-auditor'])(
-    'a coordinator that can look itself catches every %s',
-    async name => {
-      const coordinators = [{ name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] }]
-      const counts = await mustHold(
-        scenario([HONEST, HONEST, HONEST, attacker(name), attacker(name)], {
-          coordinators,
-          jobs: [{ ...job, chunks: 20, replicas: undefined }]
-        })
-      )
-      expect(counts.get('job COMPLETED')).toBe(SEEDS)
-      expect(counts.get('strike WRONG_RESULT of attackers')).toBeGreaterThan(0)
-      // two of five who know of each other are more than the policy is made for
-      if (name === 'lying-auditor') expect(counts.get('wrong chunks accepted')).toBe(0)
-    }
-  )
+  it.each(['informed-coalition', 'lying-auditor'])('reference runs detect every %s', async name => {
+    const coordinators = [{ name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] }]
+    const counts = await mustHold(
+      scenario([HONEST, HONEST, HONEST, attacker(name), attacker(name)], {
+        coordinators,
+        jobs: [{ ...job, chunks: 20, replicas: undefined }]
+      })
+    )
+    expect(counts.get('job COMPLETED')).toBe(SEEDS)
+    expect(counts.get('strike WRONG_RESULT of attackers')).toBeGreaterThan(0)
+    // Two colluders of five exceed the threat model.
+    if (name === 'lying-auditor') expect(counts.get('wrong chunks accepted')).toBe(0)
+  })
 })

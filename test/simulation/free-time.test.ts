@@ -6,7 +6,7 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const LAPTOPS = ['w0', 'w1']
 
-/** Machines whose hours always end in 40 seconds. */
+/** Workers whose availability window always ends in 40 seconds. */
 function withLaptops(taskMs: number, net = new SimulatedNetwork(1, { unchecked: true })): SimulatedNetwork {
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
@@ -19,7 +19,7 @@ function withLaptops(taskMs: number, net = new SimulatedNetwork(1, { unchecked: 
   return net
 }
 
-it('a stranger that sleeps on a chunk does not keep machines with hours from the job', () => {
+it('one slow untrusted worker does not exclude workers with short availability windows', () => {
   const net = withLaptops(1000)
   net.addWorker('sleeper', { taskMs: 50_000, slots: 1, network: 'sleeper' })
   net.quiet(300)
@@ -30,7 +30,7 @@ it('a stranger that sleeps on a chunk does not keep machines with hours from the
   expect(record.state).toBe('COMPLETED')
 })
 
-it('nor does a member whose app has made them look slow', () => {
+it('calibration skewed by the app of a member does not exclude workers with short windows', () => {
   const net = withLaptops(1000)
   const calibration = { all: { kappa: 1, pace: 50, samples: 10, at: net.now }, apps: {} }
   for (const name of LAPTOPS) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), calibration })
@@ -40,11 +40,14 @@ it('nor does a member whose app has made them look slow', () => {
   expect(record.state).toBe('COMPLETED')
 })
 
-it.each([[['friend']], [['s0', 's1']]])('chunks that took %j too long for them keep them out', others => {
-  const net = new SimulatedNetwork(1, { unchecked: true, trusted: ['friend'] })
-  for (const name of others) net.addWorker(name, { taskMs: 50_000, slots: 5, cores: 5, network: name })
-  net.submit(simulatedJob(ID, { replicas: 1 }, 100_000_000_000n), 100)
-  net.quiet(60_000)
-  withLaptops(50_000, net).quiet(5000)
-  expect(net.coordinator.jobs.get(ID)?.explanations.get('w0')).toMatchObject([{ code: 'FREE_TIME_TOO_SHORT' }])
-})
+it.each([[['friend']], [['s0', 's1']]])(
+  'excludes workers whose window is shorter than the durations measured on %j',
+  others => {
+    const net = new SimulatedNetwork(1, { unchecked: true, trusted: ['friend'] })
+    for (const name of others) net.addWorker(name, { taskMs: 50_000, slots: 5, cores: 5, network: name })
+    net.submit(simulatedJob(ID, { replicas: 1 }, 100_000_000_000n), 100)
+    net.quiet(60_000)
+    withLaptops(50_000, net).quiet(5000)
+    expect(net.coordinator.jobs.get(ID)?.explanations.get('w0')).toMatchObject([{ code: 'FREE_TIME_TOO_SHORT' }])
+  }
+)

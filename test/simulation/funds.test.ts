@@ -7,14 +7,14 @@ import { SimulatedNetwork } from './network.ts'
 import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-/** what a simulated network starts with, units */
+/** Opening balance of a simulated network, in units. */
 const OPENING = 1_000_000_000_000n
 
 function purse(net: SimulatedNetwork): bigint {
   return available(net.coordinator.ledger.account(userAccount('local')))
 }
 
-/** Leaves only this much in the purse. */
+/** Reduces the account balance to `left`. */
 function spendAllBut(net: SimulatedNetwork, left: bigint): void {
   net.coordinator.ledger.apply({
     key: 'spent',
@@ -26,8 +26,8 @@ function spendAllBut(net: SimulatedNetwork, left: bigint): void {
 
 const stateOf = (net: SimulatedNetwork, id = ID) => net.coordinator.jobs.get(id)?.record
 
-describe('the purse', () => {
-  it('is not touched by jobs that wait, and by one that runs for about what it costs', () => {
+describe('a user account', () => {
+  it('is charged nothing for waiting jobs and the actual cost for running ones', () => {
     const net = new SimulatedNetwork(1)
     const ids = Array.from({ length: 10 }, (_, i) => `j-${String(i).repeat(16)}`)
     for (const id of ids) net.submit(simulatedJob(id, { replicas: 1 }, OPENING / 5n), 10)
@@ -39,20 +39,17 @@ describe('the purse', () => {
     expect(OPENING - purse(net)).toBe(net.earned('w1'))
   })
 
-  it.runIf(FULL)(
-    'lasts for all checks of a job when it lasts for its work, however long its tasks might have run',
-    () => {
-      const net = new SimulatedNetwork(1)
-      for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100 })
-      // a hundredth of it is enough; what ten minutes of each task would cost is not there
-      net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 12_000_000_000n), 400)
-      net.run(120_000)
-      expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 400 })
-      expect(stateOf(net)?.spent).toBeLessThan(120_000_000n)
-    }
-  )
+  it.runIf(FULL)('covers verification without reserving the full task timeout', () => {
+    const net = new SimulatedNetwork(1)
+    for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100 })
+    // 1% of this budget is enough, but it would not cover ten minutes per task.
+    net.submit(simulatedJob(ID, { replicas: undefined, taskTimeout: 600 }, 12_000_000_000n), 400)
+    net.run(120_000)
+    expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 400 })
+    expect(stateOf(net)?.spent).toBeLessThan(120_000_000n)
+  })
 
-  it('is called empty when it is, at the submission and by a job that runs, which goes on after a top-up', () => {
+  it('rejects submissions and stalls jobs when empty, until a top-up', () => {
     const net = new SimulatedNetwork(2)
     net.addWorker('w1', { taskMs: 100 })
     spendAllBut(net, 250_000n)
@@ -73,7 +70,7 @@ describe('the purse', () => {
     expect(purse(net)).toBe(OPENING + 250_000n - net.earned('w1'))
   })
 
-  it('has what a worker earned here, where the operator lets its owner spend it', () => {
+  it('includes the earnings of a linked worker', () => {
     const net = new SimulatedNetwork(4)
     net.addWorker('w1', { taskMs: 100 })
     net.submit(simulatedJob(ID, { replicas: 1 }), 20)
@@ -88,13 +85,13 @@ describe('the purse', () => {
     net.submit(hers, 5)
     net.run(60_000)
     expect(stateOf(net, hers.id)).toMatchObject({ state: 'COMPLETED' })
-    // the same worker ran it: what it was paid is hers again
+    // The linked worker ran the job, so its pay returns to her.
     expect(purseOf(net.coordinator, 'ada')).toBe(earned)
     net.onCoordinator({ kind: 'link-worker', worker: 'w1' })
     expect(purseOf(net.coordinator, 'ada')).toBeLessThan(earned)
   })
 
-  it('gives a user no more a month than their limit, however many jobs run at once', () => {
+  it('enforces the monthly limit across concurrent jobs', () => {
     const net = new SimulatedNetwork(5)
     net.addWorker('w1', { taskMs: 100 })
     const limit = 250_000n
@@ -115,7 +112,7 @@ describe('the purse', () => {
     expect(months).toEqual([net.earned('w1')])
   })
 
-  it('takes a top-up with the same key once, and each without a key', () => {
+  it('deduplicates top-ups only by idempotency key', () => {
     const net = new SimulatedNetwork(6)
     const keyed = {
       kind: 'top-up',
@@ -130,7 +127,7 @@ describe('the purse', () => {
     expect(purse(net)).toBe(OPENING + 111n)
   })
 
-  it('takes no money that is none', () => {
+  it('rejects a zero top-up', () => {
     const net = new SimulatedNetwork(3)
     expect(() => {
       net.onCoordinator({ kind: 'top-up', user: 'local', amount: 0n })
@@ -140,7 +137,7 @@ describe('the purse', () => {
 })
 
 describe('the budget', () => {
-  it('is not all held by strangers who sit on their chunks', () => {
+  it('cannot be tied up in holds by workers that stall their chunks', () => {
     const net = new SimulatedNetwork(1, { platforms: [] })
     for (let i = 0; i < 2; i++) net.addWorker(`sits${i}`, { taskMs: 80_000_000, slots: 4, priceLevel: 900 })
     for (let i = 0; i < 5; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1 })

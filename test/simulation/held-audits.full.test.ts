@@ -28,7 +28,7 @@ function holdBack(net: SimulatedNetwork, isHeld: IsHeld): void {
   }
 }
 
-/** Eight short jobs, one after the other, with a proven liar that keeps the files of its audited lies back. */
+/** Eight consecutive short jobs with a proven attacker that withholds the files of audited wrong results. */
 function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwork; ids: readonly string[] } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ chunk }) => chunk % 2 === 0, coalition: 'x', network: 'one' })
@@ -47,16 +47,16 @@ function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwo
   return { net, ids }
 }
 
-it('a liar that keeps the files of an audited lie back gets no lies into later jobs meanwhile', () => {
+it('withholding audited files gets no wrong results into later jobs', () => {
   const { net, ids } = submitJobs(() => 2)
   net.run(120_000)
-  // the first one ends before a lie is drawn
+  // The first job ends before a wrong result is audited.
   const done = ids.slice(1).filter(id => net.coordinator.jobs.get(id)?.record.state === 'COMPLETED')
   expect(done.flatMap(id => net.wrong(id))).toEqual([])
   expect(done.length).toBeGreaterThan(2)
 })
 
-it('a job that waits for those files says so, and is not held up for as long as the job that is owed them', () => {
+it('a job blocked by withheld files of another job reports it and uses its own timeout', () => {
   const { net, ids } = submitJobs(place => (place < 4 ? 86_400 : 20))
   net.quiet(55_000)
   const waiting = ids.filter(id => net.coordinator.jobs.get(id)?.record.reason?.code === 'RESULT_UNAVAILABLE')
@@ -69,7 +69,7 @@ it('a job that waits for those files says so, and is not held up for as long as 
 it.each([
   [70_000, true],
   [1000, false]
-])('a job is aborted %i ms after it asked for such files: their host is caught: %s', (ms, isCaught) => {
+])('aborting %i ms after requesting withheld files penalizes the host: %s', (ms, isCaught) => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ epoch }) => epoch === 1, coalition: 'x', network: 'one' })
   net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
@@ -83,7 +83,7 @@ it.each([
   expect(['one', 'honest'].map(host => net.coordinator.reputations.has(hostName(host)))).toEqual([isCaught, false])
 })
 
-/** The hosts that count as caught when the job of two honest ones is aborted while their files are on the way. */
+/** Aborts a job of two honest hosts during file transfer and returns the penalized hosts. */
 function caughtOfHonest(size: number, wait: (net: SimulatedNetwork) => void): readonly string[] {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const hosts = ['one', 'two']
@@ -100,11 +100,11 @@ function caughtOfHonest(size: number, wait: (net: SimulatedNetwork) => void): re
   return hosts.filter(host => net.coordinator.reputations.has(hostName(host)))
 }
 
-it('an abort catches no host whose files are as large as those of its auditor, and take minutes', () => {
+it('an abort penalizes no host for a slow transfer of files as large as those of its verifier', () => {
   expect(caughtOfHonest(200_000_000, net => net.quiet(70_000))).toEqual([])
 })
 
-it('an abort catches no host whose files could not come because the coordinator was asleep', () => {
+it('an abort penalizes no host for a transfer delayed by a suspended coordinator', () => {
   const sleep = (net: SimulatedNetwork): void => {
     net.now += 70_000
     net.quiet(1000)
@@ -112,7 +112,7 @@ it('an abort catches no host whose files could not come because the coordinator 
   expect(caughtOfHonest(100_000, sleep)).toEqual([])
 })
 
-/** The lies that count after 140 s. The first seven results of a proven liar are wrong, and then every fifth. */
+/** Wrong results accepted after 140 s. A proven attacker forges its first seven results, then every fifth. */
 function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: IsHeld): readonly number[] {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const lies = ({ ran }: SimulatedTask) => ran < 7 || ran % 5 === 0
@@ -131,19 +131,19 @@ function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: Is
   return records.flatMap(({ id }) => net.wrong(id))
 }
 
-it('a liar that keeps such files back gets no lies into the same job, where only its last are decided again', () => {
+it('withholding audited files gets no wrong results into the same job', () => {
   expect(acceptedLies(1, 90, FUZZY, isFileOfLie)).toEqual([])
 })
 
-it('a liar that keeps such files back gets no lies into jobs that it has worked for at the same time', () => {
+it('withholding audited files gets no wrong results into concurrent jobs', () => {
   expect(acceptedLies(6, 8, FUZZY, isFileOfLie)).toEqual([])
 })
 
-it('a liar gets no lies accepted while the reference run that would catch it takes long', () => {
+it('accepts no wrong results while the deciding reference run is slow', () => {
   expect(acceptedLies(1, 90, {}, isReferenceRun)).toEqual([])
 })
 
-it('a worker that contradicts the audit of another and keeps its own files back holds none of its batches up', () => {
+it('a verifier that disagrees and withholds its files blocks no batch of the audited worker', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('honest', { taskMs: 4000, slots: 1, network: 'honest' })
   net.addWorker('other', { taskMs: 6000, slots: 1, network: 'other' })
@@ -160,7 +160,7 @@ it('a worker that contradicts the audit of another and keeps its own files back 
   expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
 })
 
-it('an accomplice that keeps the files of a third result back does not end the wait of a liar', () => {
+it('an accomplice withholding a third result does not release the batches of the attacker', () => {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const lies = ({ ran, epoch }: SimulatedTask) => epoch === 1 && (ran < 7 || ran % 5 === 0)
   net.addWorker('liar', { taskMs: 4000, slots: 1, lies, coalition: 'x', network: 'one' })
@@ -177,7 +177,7 @@ it('an accomplice that keeps the files of a third result back does not end the w
   expect(net.wrong(record.id)).toEqual([])
 })
 
-it('a dispute that is left open in a stalled job does not make each later job wait', () => {
+it('an open dispute in a stalled job does not block later jobs', () => {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   let lied = 0
   net.addWorker('honest', { taskMs: 500, slots: 1, network: 'honest' })
@@ -192,7 +192,7 @@ it('a dispute that is left open in a stalled job does not make each later job wa
   expect([first.state, later.state]).toEqual(['STALLED', 'COMPLETED'])
 })
 
-it('a tick goes through the open chunks of a job no more often when batches of many other jobs wait', () => {
+it('chunk scans per tick do not grow with the blocked batches of other jobs', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ ran }) => ran < 40, network: 'one' })
   net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
@@ -202,7 +202,7 @@ it('a tick goes through the open chunks of a job no more often when batches of m
     net.submit(simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }), 8)
     net.quiet(3000)
   }
-  // until then they wait for the earlier audits, whatever comes of these
+  // Until then they wait for the earlier audits, whatever the outcome.
   net.quiet(120_000)
   const jobs = [...net.coordinator.openJobs]
   const waiting = jobs.filter(({ batches }) => [...batches.values()].some(({ heldSince }) => heldSince !== undefined))

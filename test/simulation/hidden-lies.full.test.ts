@@ -15,16 +15,16 @@ const jobOf = (id: string, app = {}): JobRecord =>
 
 interface Plot {
   readonly record: JobRecord
-  /** proven keys of the lying host */
+  /** Number of proven keys on the malicious host. */
   readonly keys: number
-  /** chunks on which each of them lies */
+  /** Wrong results per key. */
   readonly liesOfKey: number
   readonly asksForPay?: boolean
 }
 
 /**
- * As in paired-lies.test.ts: the keys of one host of ten show lies outside of any batch, all at once, and two
- * accomplices confirm those that they are drawn to check. Files of lies do not come while a comparator waits for them.
+ * The keys of one host in ten reveal wrong results simultaneously, outside any batch, and two accomplices confirm
+ * those they are drawn to verify. Forged files are withheld while a comparator waits for them.
  */
 function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
   net: SimulatedNetwork
@@ -39,7 +39,7 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
   for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `w${i}` })
   for (let i = 0; i < keys; i++)
     net.addWorker(`liar${i}`, { taskMs: 1000, slots: liesOfKey, network: 'one', coalition: 'x', lies: true })
-  // later a lie would need a second check, which would find them out
+  // After the penalty a wrong result would need a second check, which would expose them.
   const lies = (task: { chunk: number }): boolean => hasLie(task) && !net.coordinator.reputations.has('host one')
   for (const name of ACCOMPLICES)
     net.addWorker(name, { taskMs: 50, slots: 256, network: name, coalition: 'x', lies, priceLevel: 4000 })
@@ -64,7 +64,7 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
       return handle({ ...event, message: { drain: {} } })
     }
     const giveBack = (): void => handle(declined(peer, id))
-    // without a copy it would be audited in a batch
+    // Without a speculative copy it would be audited in a batch.
     if (isLiar(peer) && !copied.has(id.chunk)) giveBack()
     else if (!ACCOMPLICES.includes(peer) || !isCopy(id)) handle(event)
     else if (message.reveal !== undefined) giveBack()
@@ -79,13 +79,13 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
   return { net, show }
 }
 
-/** Runs the job until the liars have most chunks, and their accomplices copies of them. */
+/** Runs the job until the attackers have most chunks and their accomplices have speculative copies. */
 function start(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
   submitToLiars(net, record, chunkCount)
   net.run(4000)
 }
 
-it.each([false, true])('confirmed lies of lucky keys go when others of their host are caught, paid: %s', asksForPay => {
+it.each([false, true])('revokes confirmed forgeries when sibling keys are penalized (paid: %s)', asksForPay => {
   const record = jobOf(ID)
   const { net, show } = liesAtOnce({ record, keys: 40, liesOfKey: 1, asksForPay })
   start(net, record, 50)
@@ -96,13 +96,13 @@ it.each([false, true])('confirmed lies of lucky keys go when others of their hos
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-/** A job with confirmed lies. The others are contradicted, and wait for their files. */
+/** A job with some confirmed forgeries. The others are disputed and await their files. */
 function withWaitingLies(asksForPay: boolean, prepare: (net: SimulatedNetwork) => void = () => undefined) {
   const record = jobOf(ID, WITH_COMPARATOR)
   const { net, show } = liesAtOnce({ record, keys: 1, liesOfKey: 40, asksForPay })
   prepare(net)
   start(net, record, 50)
-  // where right results may differ, copies come much later
+  // With fuzzy determinism, speculative copies start much later.
   net.run(29_000)
   show()
   net.run(10_000)
@@ -110,18 +110,21 @@ function withWaitingLies(asksForPay: boolean, prepare: (net: SimulatedNetwork) =
   return { net, record }
 }
 
-it.each([false, true])('confirmed lies go when their worker keeps files back in another job, paid: %s', asksForPay => {
-  const { net } = withWaitingLies(asksForPay)
-  net.onCoordinator({ kind: 'peer-down', peer: 'liar0' })
-  net.reconnect('liar0')
-  cut(net, ACCOMPLICES)
-  net.submit(jobOf(OTHER_ID, WITH_COMPARATOR), 20)
-  net.run(60_000, () => net.coordinator.reputations.has('host one'))
-  net.quiet(100)
-  expect([net.coordinator.reputations.has('host one'), net.wrong(ID)]).toEqual([true, []])
-})
+it.each([false, true])(
+  'revokes confirmed forgeries when their worker withholds files in another job (paid: %s)',
+  asksForPay => {
+    const { net } = withWaitingLies(asksForPay)
+    net.onCoordinator({ kind: 'peer-down', peer: 'liar0' })
+    net.reconnect('liar0')
+    cut(net, ACCOMPLICES)
+    net.submit(jobOf(OTHER_ID, WITH_COMPARATOR), 20)
+    net.run(60_000, () => net.coordinator.reputations.has('host one'))
+    net.quiet(100)
+    expect([net.coordinator.reputations.has('host one'), net.wrong(ID)]).toEqual([true, []])
+  }
+)
 
-it('confirmed lies go when another key of their host is struck in another job', () => {
+it('revokes confirmed forgeries when a sibling key is struck in another job', () => {
   const { net, record } = withWaitingLies(false)
   cut(net, [...ACCOMPLICES, 'liar0'])
   net.addWorker('twin', { taskMs: 1000, slots: 1, network: 'one', lies: true })
@@ -132,7 +135,7 @@ it('confirmed lies go when another key of their host is struck in another job', 
   expect([net.coordinator.reputations.has('host one'), net.wrong(ID)]).toEqual([true, []])
 })
 
-it('confirmed lies go when another key has those recalled that would be found', () => {
+it('revokes confirmed forgeries when a sibling key gets the detectable ones recalled', () => {
   const files: CoordinatorEvent[] = []
   let isHeld = true
   const { net, record } = withWaitingLies(false, net => {
@@ -143,7 +146,7 @@ it('confirmed lies go when another key has those recalled that would be found', 
     net.onCoordinator = event =>
       isHeld && event.kind === 'results-stored' && isOfTwin(event) ? void files.push(event) : handle(event)
   })
-  // as by a job of a member, which has no say in this one
+  // As if reset by a member's job, which must not affect this one.
   net.coordinator.reputations.delete('liar0')
   isHeld = false
   for (const event of files) net.onCoordinator(event)
@@ -151,7 +154,7 @@ it('confirmed lies go when another key has those recalled that would be found', 
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-it('confirmed lies go from a job that fails while the files of other lies are owed, and is retried', () => {
+it('revokes confirmed forgeries on retry of a job that failed while files were withheld', () => {
   const { net, record } = withWaitingLies(false)
   net.run(60_000)
   net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
@@ -161,7 +164,7 @@ it('confirmed lies go from a job that fails while the files of other lies are ow
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-it('confirmed lies go from a job that has failed when another key of their host is struck before its retry', () => {
+it('revokes confirmed forgeries of a failed job when a sibling key is struck before the retry', () => {
   const { net, record } = withWaitingLies(false)
   net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
   cut(net, [...ACCOMPLICES, 'liar0'])

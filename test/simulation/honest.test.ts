@@ -10,7 +10,7 @@ describe('an honest worker', () => {
   it.each([
     { away: 'a minute', awayMs: 60_000, runs: 1 },
     { away: 'most of an hour', awayMs: 0.9 * HOUR, runs: 2 }
-  ])('that is away for $away runs its task of an hour $runs times', ({ awayMs, runs }) => {
+  ])('that is offline for $away runs a one-hour task $runs times', ({ awayMs, runs }) => {
     const network = new SimulatedNetwork(1, { trusted: ['laptop'], platforms: [] })
     network.addWorker('laptop', { taskMs: HOUR })
     network.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 7200, estimate: 3600 }, 90_000_000_000n), 1)
@@ -23,7 +23,7 @@ describe('an honest worker', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: runs })
   })
 
-  it('whose line is dead before its connection ends gets no lease meanwhile, and no pause afterwards', () => {
+  it('gets no leases over a half-open connection and no backoff afterwards', () => {
     const network = new SimulatedNetwork(1, { trusted: ['laptop'], platforms: [] })
     network.addWorker('laptop', { taskMs: 1000 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 5)
@@ -42,7 +42,7 @@ describe('an honest worker', () => {
     expect(record.state).toBe('COMPLETED')
   })
 
-  it.runIf(SLOW)('does not wait for its pay where results have thousands of files', () => {
+  it.runIf(SLOW)('is not blocked on payment when results have thousands of files', () => {
     const files = Array.from({ length: 3000 }, (_, i) => ({
       path: `${'folder/'.repeat(70)}${i}.bin`,
       size: 1,

@@ -25,10 +25,10 @@ const app: Block = {
   hash: 'b'.repeat(64)
 }
 
-/** What every task of such a job runs. */
+/** What every task of a simulated job runs. */
 export const RAN = ranOf({ files: app.files, params: '{}' })
 
-/** The task specification its workers would fetch. */
+/** Reference to the task specification that workers would fetch. */
 export function taskRef({ spec }: JobRecord, chunks: number): BlobRef {
   const text = JSON.stringify(taskOf(spec, chunks))
   return { sha256: createHash('sha256').update(text).digest('hex'), size: text.length }
@@ -41,7 +41,7 @@ export function inputsOf(chunks: number, size: number): readonly BlobRef[] {
   }))
 }
 
-/** A job as accepted, for cores that never look at its content. */
+/** An accepted job record with dummy content, which the cores never read. */
 export function simulatedJob(
   id: string,
   config: Partial<JobRecord['spec']['config']> = {},
@@ -102,8 +102,8 @@ export function simulatedJob(
 }
 
 /**
- * Has a worker leased many chunks of the next job in advance: an earlier job of the same app was quick there, and the
- * way to it is long.
+ * Makes the coordinator lease many chunks of the next job to `worker` in advance, by giving it a history of short
+ * tasks and high latency.
  */
 export function leaseAhead(network: SimulatedNetwork, worker: string): void {
   network.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1, estimate: 0.001 }), 200)
@@ -112,7 +112,7 @@ export function leaseAhead(network: SimulatedNetwork, worker: string): void {
   if (view !== undefined) view.overheadMs = 1000
 }
 
-/** The answer to `read-paid`, from a disk that can be read at once. */
+/** The response to `read-paid`, read synchronously. */
 export function paidRead(
   { jobId, chunks }: { readonly jobId: string; readonly chunks: readonly number[] },
   peek: (key: string) => string | undefined
@@ -121,13 +121,13 @@ export function paidRead(
   return { kind: 'paid-read', jobId, read }
 }
 
-/** Proves all workers for the app of a job. */
+/** Marks all workers as proven for the job's app. */
 export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): void {
   const apps = { [appClass(spec.app)]: { passes: 200, at: net.now } }
   for (const name of net.workers.keys()) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
 }
 
-/** Takes workers off the network, and returns what brings some of them back. */
+/** Disconnects workers and returns a function that reconnects some of them. */
 export function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
   const away = new Map(net.workers)
   for (const peer of names) {

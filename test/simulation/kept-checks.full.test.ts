@@ -12,12 +12,12 @@ function begin(net: SimulatedNetwork, honest: number): void {
   net.submit(simulatedJob(ID, { replicas: undefined }), 20)
 }
 
-it.each([1, 2])('a stranger that always has a round open does not stop the job of %i other hosts', honest => {
+it.each([1, 2])('keeping an auction round open does not stall a job with %i honest hosts', honest => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const onCoordinator = net.onCoordinator.bind(net)
   const offers = new Map<string, Offer>()
   const bids: (readonly [string, Bid])[] = []
-  // its keys bid in turns, for no time, and have no slot just then
+  // Its keys alternate bids with zero validity, while offering no slots.
   const answer = ([peer, bid]: readonly [string, Bid]): void => {
     const offer = offers.get(peer) as Offer
     const said: Message[] = [{ offer: { ...offer, slotsTotal: 0 } }, { bid: { ...bid, validForMs: 0 } }, { offer }]
@@ -38,7 +38,7 @@ it.each([1, 2])('a stranger that always has a round open does not stop the job o
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
 
-it('nor does one that takes the checks under one key after the other', () => {
+it('taking checks under successive keys does not stall a job', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('key 0', STRANGER)
   begin(net, 1)
@@ -51,7 +51,7 @@ it('nor does one that takes the checks under one key after the other', () => {
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
 
-it('nor one that keeps the files for a comparator back under one key after the other', () => {
+it('withholding files from the comparator under successive keys does not stall a job', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const slow = { ...STRANGER, slots: 12, cores: 12, taskMs: 5, lies: true, sendsMs: 1e9 }
   for (let key = 0; key < 8; key++) net.addWorker(`key ${key}`, slow)

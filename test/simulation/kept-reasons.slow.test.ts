@@ -18,7 +18,7 @@ const OFFER = {
   freeFor: 0
 }
 
-/** Connects a stranger on a host of its own, who says of every chunk that it fails. */
+/** Connects an untrusted worker on its own host that reports every chunk as failed. */
 function addFailing(net: SimulatedNetwork, peer: string): void {
   const onWorker = net.onWorker.bind(net)
   const say = (message: Message): void => net.onCoordinator({ kind: 'message', peer, message })
@@ -37,7 +37,7 @@ function attemptsInMemory({ coordinator }: SimulatedNetwork): number {
   return [...coordinator.jobs.values()].flatMap(({ chunks }) => chunks.flatMap(({ attempts }) => attempts)).length
 }
 
-it('only the database has why the chunks of a job have failed, but for the first', () => {
+it('keeps all chunk errors but the first only in the database', () => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   for (const peer of ['x', 'y']) addFailing(net, peer)
   net.submit(simulatedJob(ID, { replicas: 1 }), 20)
@@ -50,7 +50,7 @@ it('only the database has why the chunks of a job have failed, but for the first
   expect(stored).toMatchObject({ error: { message: `APP_FAILED: ${LONG}` }, attempts: { length: 2 } })
 })
 
-it('a job that has failed keeps no attempts of the chunks that still waited', () => {
+it('a failed job drops the attempts of its pending chunks', () => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   addFailing(net, 'x')
   const record = simulatedJob(ID, { replicas: 1, jobTimeout: 3 })
@@ -60,7 +60,7 @@ it('a job that has failed keeps no attempts of the chunks that still waited', ()
   expect(attemptsInMemory(net)).toBe(0)
 })
 
-it('two hosts that fail on all chunks leave only so many to the coordinator, and the rest to others', () => {
+it('bounds the chunks that two always-failing hosts queue for reference runs', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (const peer of ['x', 'y']) addFailing(net, peer)
   const record = simulatedJob(ID, { replicas: 1 }, 10n ** 11n)
@@ -72,12 +72,12 @@ it('two hosts that fail on all chunks leave only so many to the coordinator, and
   expect(net.ran.get('honest')).toBeGreaterThan(20)
 })
 
-it('a host that fails on all chunks leaves only so many in all jobs together', () => {
+it('bounds the failed attempts of one host across all jobs', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   addFailing(net, 'x')
   for (let i = 0; i < 10; i++) net.submit(simulatedJob(`j-${i}`, { replicas: 1 }), 1)
   net.quiet(500)
-  // as if each had many chunks
+  // As if each job had many chunks.
   for (const chunk of [...net.coordinator.jobs.values()].flatMap(({ chunks }) => chunks))
     chunk.attempts = Array.from({ length: 410 }, () => chunk.attempts).flat()
   net.quiet(500)
@@ -87,7 +87,7 @@ it('a host that fails on all chunks leaves only so many in all jobs together', (
   expect(record.executions).toBe(1)
 })
 
-it('a job that waits repeats little of a long offer: it looks at each in every turn', () => {
+it('truncates a long offer in explanations, which are rebuilt every turn', () => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   const platforms = Array.from({ length: 64 }, () => 'a'.repeat(256))
   net.onCoordinator({ kind: 'peer-up', peer: 'x', role: 'worker' })
@@ -96,7 +96,7 @@ it('a job that waits repeats little of a long offer: it looks at each in every t
   expect(net.coordinator.jobs.get(ID)?.explanations.get('x')?.[0]?.text.length).toBeLessThan(400)
 })
 
-it('all jobs that wait keep only so much of why strangers refuse them, and all that own machines say', () => {
+it('bounds the refusal text kept for untrusted workers, but not for trusted ones', () => {
   const net = new SimulatedNetwork(1, { platforms: [], trusted: ['x0'], unchecked: true })
   const { jobs } = net.coordinator
   for (let i = 0; i < 60; i++) net.submit(simulatedJob(`j-${i}`), 1)
@@ -113,7 +113,7 @@ it('all jobs that wait keep only so much of why strangers refuse them, and all t
   expect(jobs.get('j-0')?.explanations.get('x0')?.[0]?.text).toBe(LONG)
 })
 
-it('a job that has ended keeps nothing of each bidder', () => {
+it('an ended job drops per-bidder state', () => {
   const net = new SimulatedNetwork(1)
   net.addWorker('x', { taskMs: 100_000, isSilent: () => true })
   net.submit(simulatedJob(ID, { replicas: 1 }), 1)

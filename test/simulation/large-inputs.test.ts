@@ -3,10 +3,10 @@ import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-/** A simulated worker has 10,000 MiB, so that two of these fit the half that is for a stranger. */
+/** A simulated worker has 10,000 MiB, so two inputs fit in the half available to an untrusted coordinator. */
 const INPUT_BYTES = 2000 * 1024 ** 2
 
-it('a worker is leased no more chunks at a time than its disk has room for', () => {
+it('limits concurrent leases to the disk capacity of the worker', () => {
   const net = new SimulatedNetwork(1, { trusted: ['small'] })
   net.addWorker('small', { taskMs: 1000, slots: 4, network: 'one' })
   const onWorker = net.onWorker.bind(net)

@@ -7,7 +7,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const HONEST = ['a', 'b', 'c', 'd']
 
-/** A key that never has a lease, and has a round open at each tick: it ends one, and comes again at once. */
+/** Adds a key that takes no lease but keeps a round open at every tick by responding and reconnecting. */
 function addGhost(net: SimulatedNetwork, peer: string, network: string): void {
   const handle = net.onCoordinator.bind(net)
   const say = (message: Message): void => handle({ kind: 'message', peer, message })
@@ -27,7 +27,7 @@ function addGhost(net: SimulatedNetwork, peer: string, network: string): void {
 }
 
 it.each(['runs copies', 'is too dear', 'has left'])(
-  'a job waits for no check by the only host left, where another %s',
+  'does not wait for a check by the last remaining host when another %s',
   how => {
     const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
     for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 2, network: name })
@@ -48,7 +48,7 @@ it.each(['runs copies', 'is too dear', 'has left'])(
 
     addGhost(net, 'x1', 'x')
     net.quiet(300)
-    // it gives its chunk back, and leaves
+    // It declines its chunk and leaves.
     net.onCoordinator(declined('x', { jobId: record.id, chunk: chunks.findIndex(isAtAll), epoch: 1 }))
     cut(net, ['x'])
     net.run(60_000)

@@ -15,8 +15,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const LATE_MS = 10_000
 
 /**
- * One chunk, a worker that is late with it, and an idle one that gets the copy and is done `apart` ms after, or before,
- * it.
+ * One chunk, a straggler, and an idle worker whose speculative copy finishes `apart` ms later (earlier if negative).
  */
 function race(
   apart: number,
@@ -40,8 +39,8 @@ function attempts(network: SimulatedNetwork): readonly Attempt[] {
 
 const APART = Array.from({ length: 60 }, (_, i) => i * 4 - 120)
 
-describe('the copy of a late chunk', () => {
-  it('is paid when it matches, also when it was bound to its result but had not shown it when the chunk was decided', () => {
+describe('a speculative copy', () => {
+  it('is paid if it matches, even if committed but unrevealed when the chunk was decided', () => {
     let both = 0
     for (const apart of APART) {
       const network = race(apart)
@@ -62,7 +61,7 @@ describe('the copy of a late chunk', () => {
     expect(both).toBeGreaterThan(0)
   })
 
-  it('is in the receipt as it is in the ledger, and the chunk is the surer for it', async () => {
+  it('appears in the receipt as in the ledger and lowers the risk of the chunk', async () => {
     const both: number[] = []
     for (const apart of APART) {
       const network = race(apart)
@@ -87,7 +86,7 @@ describe('the copy of a late chunk', () => {
     expect(Math.max(...both)).toBeLessThan(riskOfOne(0))
   })
 
-  it('sends a chunk that was decided for a lie to a reference run, whichever was first', () => {
+  it('triggers a reference run if the results differ, whichever came first', () => {
     const disputes = new Set<number>()
     for (const apart of APART) {
       const network = race(apart, { lies: true })
@@ -105,7 +104,7 @@ describe('the copy of a late chunk', () => {
     expect(disputes.size).toBeGreaterThan(0)
   })
 
-  it('strikes nobody where it is one word against another, and no reference run can tell', () => {
+  it('causes no strike on a tie without reference runs', () => {
     let late = 0
     for (const apart of APART) {
       const network = race(apart, { lies: true }, {}, [])
@@ -115,7 +114,7 @@ describe('the copy of a late chunk', () => {
     expect(late).toBeGreaterThan(0)
   })
 
-  it('leaves the first result whole when it is the liar that goes, before the reference run has ended', () => {
+  it('leaves the first result intact if its worker is banned during the reference run', () => {
     const lost: (string | undefined)[] = []
     for (const apart of APART) {
       const network = new SimulatedNetwork(70 + apart)
@@ -147,7 +146,7 @@ describe('the copy of a late chunk', () => {
     expect(lost).not.toContain('[]')
   })
 
-  it('does not hold the job up when it is never shown', () => {
+  it('does not delay the job if never revealed', () => {
     let late = 0
     for (const apart of APART) {
       const network = race(apart, {}, { hides: true })
@@ -160,7 +159,7 @@ describe('the copy of a late chunk', () => {
     expect(late).toBeGreaterThan(0)
   })
 
-  it('is never more than the budget pays for', () => {
+  it('never exceeds the budget', () => {
     const network = new SimulatedNetwork(75)
     network.addWorker('first', { taskMs: LATE_MS })
     network.submit(simulatedJob(ID, { replicas: 1 }, 150_000n), 1)
@@ -172,7 +171,7 @@ describe('the copy of a late chunk', () => {
     expect(job?.record.spent).toBeLessThanOrEqual(150_000n)
   })
 
-  it('goes to each free slot, so that a few workers that keep their chunks do not hold a job up for long', () => {
+  it('uses every free slot, so a few hoarders cannot delay a job for long', () => {
     const endsAfterMs = (hoarders: number): number => {
       const network = new SimulatedNetwork(76, { platforms: [] })
       for (let i = 0; i < 6; i++) network.addWorker(`honest ${i}`, { taskMs: 2000, slots: 4, network: `host ${i}` })
@@ -188,7 +187,7 @@ describe('the copy of a late chunk', () => {
   })
 })
 
-it.each([4, 100])('three hosts of seven that keep up to %i chunks do not stop a job among newcomers', slots => {
+it.each([4, 100])('three of seven unproven hosts hoarding up to %i chunks do not stall a job', slots => {
   const network = new SimulatedNetwork(77, { platforms: [], unchecked: true })
   for (let i = 0; i < 4; i++) network.addWorker(`w${i}`, { taskMs: 2000, slots: 4, network: `192.0.2.${i}` })
   for (let i = 0; i < 3; i++) network.addWorker(`x${i}`, { taskMs: 1e9, slots, network: `198.51.100.${i}` })

@@ -14,7 +14,7 @@ const OFFER = {
   freeFor: 0
 }
 
-/** Has one key after the other come from `HOST`, take all it can, and end that with these messages. */
+/** Successive keys of `HOST` take all the leases they can and end them with the given messages. */
 function takeInVain(net: SimulatedNetwork, keys: number, ending: (leases: Attempt[]) => Message[]): number {
   const onWorker = net.onWorker.bind(net)
   const say = (peer: string, message: Message): void => net.onCoordinator({ kind: 'message', peer, message })
@@ -55,11 +55,11 @@ const shownFalsely = (leases: Attempt[]): Message[] =>
     { reveal: { attempt, resultHash: ZEROS, nonce: ZEROS, exitCode: 0, files: [], attestation: new Uint8Array() } }
   ])
 
-describe('leases that come to nothing, and stay in the journal for good,', () => {
+describe('wasted leases, which grow the journal permanently,', () => {
   it.each([
     ['declines', declined],
     ['loses', lost]
-  ])('get rare for a host that %s them under new keys', (_, ending) => {
+  ])('are rate limited for a host that %s them under new keys', (_, ending) => {
     const leases = takeInVain(waitingJob(300), 20, ending)
     expect(leases).toBeGreaterThan(1000)
     expect(leases).toBeLessThan(4200)
@@ -68,7 +68,7 @@ describe('leases that come to nothing, and stay in the journal for good,', () =>
   it.each([
     ['another host', 'elsewhere'],
     ['the same host', HOST]
-  ])('leave the job to a worker of %s', (_, network) => {
+  ])('do not block an honest worker on %s', (_, network) => {
     const net = waitingJob(300)
     takeInVain(net, 20, lost)
     net.addWorker('honest', { taskMs: 10, slots: 4, network })
@@ -77,14 +77,14 @@ describe('leases that come to nothing, and stay in the journal for good,', () =>
   })
 })
 
-describe('new keys that show no true result, and are banned with their other leases,', () => {
-  it('do not make the record of a chunk grow, which is written whole each time', () => {
+describe('new keys banned for invalid reveals', () => {
+  it('do not grow the chunk record, which is rewritten on every change', () => {
     const net = waitingJob(3)
     expect(takeInVain(net, 30, shownFalsely)).toBeGreaterThan(80)
     expect(net.coordinator.jobs.get(ID)?.chunks.map(({ attempts }) => attempts.length)).toEqual([8, 8, 8])
   })
 
-  it('count for what their host leaves in memory', () => {
+  it('count towards the memory quota of their host', () => {
     const net = waitingJob(3)
     takeInVain(net, 1, shownFalsely)
     net.quiet(500)
@@ -92,7 +92,7 @@ describe('new keys that show no true result, and are banned with their other lea
   })
 })
 
-it('new keys whose files never come do not make the record of a chunk grow', () => {
+it('new keys that withhold files do not grow the chunk record', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   net.submit(simulatedJob(ID, { replicas: 1 }), 1)
   for (let i = 0; i < 30; i++) {

@@ -11,7 +11,7 @@ const CHEAP = { ...simulatedJob(ID, { replicas: undefined, estimate: 1, maxPrice
 const JOBS = { unproven: VERIFIED, 'too dear': CHEAP }
 const KINDS = ['unproven', 'too dear'] as const
 
-/** Ten hosts. So many are proven and cheap; the others are honest, and have worked here. */
+/** Ten hosts. The given numbers are proven and cheap; the rest are honest and have an accepted result. */
 function tenHosts(liars: number, honest: number, platforms: readonly string[] = [], seed = 1): SimulatedNetwork {
   const net = new SimulatedNetwork(seed, { platforms, unchecked: true })
   const add = (name: string, more = {}): void => net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...more })
@@ -34,20 +34,20 @@ function run(net: SimulatedNetwork, job: JobRecord): JobRecord {
 }
 
 for (const kind of KINDS) {
-  it.each([0, 1])(`three liars of ten do not win beside %i honest hosts, where the others are ${kind}`, honest => {
+  it.each([0, 1])(`three colluders of ten cannot beat %i honest hosts when the rest are ${kind}`, honest => {
     const net = tenHosts(3, honest)
     const record = run(net, JOBS[kind])
     expect(net.wrong(ID)).toEqual([])
     expect(record.reason?.text).toContain('may cheat together')
   })
 
-  it(`they do not outvote two honest hosts, where the others are ${kind}`, () => {
+  it(`colluders cannot outvote two honest hosts when the rest are ${kind}`, () => {
     const net = tenHosts(3, 2)
     expect(run(net, JOBS[kind]).state).toBe('STALLED')
     expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([])
   })
 
-  it.each([2, 3])(`they pass no audit by luck beside %i honest hosts, where the others are ${kind}`, honest => {
+  it.each([2, 3])(`colluders pass no audit by luck with %i honest hosts when the rest are ${kind}`, honest => {
     for (const seed of [1, 2, 3]) {
       const net = tenHosts(3, honest, [], seed)
       run(net, JOBS[kind])
@@ -55,14 +55,14 @@ for (const kind of KINDS) {
     }
   })
 
-  it(`a reference run catches them, where the others are ${kind}`, () => {
+  it(`a reference run detects colluders when the other hosts are ${kind}`, () => {
     const net = tenHosts(3, 0, ['wasm'])
     run(net, JOBS[kind])
     expect(net.wrong(ID)).toEqual([])
     expect(net.coordinator.incidents).not.toEqual([])
   })
 
-  it(`they gain nothing by being back first after a break, where the others are ${kind}`, () => {
+  it(`colluders gain nothing by reconnecting first when the other hosts are ${kind}`, () => {
     const net = tenHosts(3, 0)
     run(net, JOBS[kind])
     cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
@@ -74,14 +74,14 @@ for (const kind of KINDS) {
     [0, 4, []],
     [1, 4, []],
     [0, 2, ['wasm']]
-  ])(`a job ends with %i liars, %i honest hosts and %j here, where the others are ${kind}`, (liars, honest, here) => {
+  ])(`completes with %i malicious, %i honest hosts, platforms %j and the rest ${kind}`, (liars, honest, here) => {
     const net = tenHosts(liars, honest, here)
     expect(run(net, JOBS[kind]).state).toBe('COMPLETED')
     expect(net.wrong(ID)).toEqual([])
   })
 }
 
-it('strangers that never had a result accepted do not stop a job for proven workers', () => {
+it('hosts without an accepted result do not stall a job for proven workers', () => {
   const net = tenHosts(0, 2)
   for (const name of net.workers.keys()) if (name.startsWith('out')) net.coordinator.reputations.delete(name)
   expect(run(net, VERIFIED).state).toBe('COMPLETED')
@@ -89,7 +89,7 @@ it('strangers that never had a result accepted do not stop a job for proven work
 
 const OPEN = simulatedJob(ID, { replicas: undefined, estimate: 1 })
 
-/** The others answer each round that they wait for their pay, although they are owed nothing. */
+/** The excluded hosts claim in every round to await payment, although they are owed nothing. */
 const withoutCredit = (net: SimulatedNetwork): SimulatedNetwork => refusing(net, 'CREDIT_LIMIT')
 
 function refusing(net: SimulatedNetwork, code: string): SimulatedNetwork {
@@ -102,11 +102,11 @@ function refusing(net: SimulatedNetwork, code: string): SimulatedNetwork {
   return net
 }
 
-it.each([4, 5])('a job ends at %i hosts of ten, where the others wait for pay that nobody owes them', honest => {
+it.each([4, 5])('completes on %i of ten hosts when the rest falsely claim to await payment', honest => {
   expect(run(withoutCredit(tenHosts(0, honest)), OPEN).state).toBe('COMPLETED')
 })
 
-it.each([0, 2])('three liars of ten do not win beside %i honest hosts, where the others give no credit', honest => {
+it.each([0, 2])('three colluders of ten cannot beat %i honest hosts when the rest extend no credit', honest => {
   const net = withoutCredit(tenHosts(3, honest))
   const record = run(net, OPEN)
   expect(net.wrong(ID)).toEqual([])
@@ -116,7 +116,7 @@ it.each([0, 2])('three liars of ten do not win beside %i honest hosts, where the
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('hosts count that have rejected the coordinator for its debts, and so make no offer', () => {
+it('counts hosts that refuse the coordinator over debt as excluded', () => {
   const net = tenHosts(3, 0)
   const message = { refusal: { reason: { code: 'CREDIT_LIMIT', text: 'pay first' } } }
   for (const peer of net.workers.keys())
@@ -126,7 +126,7 @@ it('hosts count that have rejected the coordinator for its debts, and so make no
   expect(net.wrong(ID)).toEqual([])
 })
 
-/** The others are as a stranger leaves them who has used up a quota of theirs. */
+/** Makes the excluded hosts behave as if an attacker had exhausted one of their quotas. */
 function atQuota(net: SimulatedNetwork, code: string): SimulatedNetwork {
   const hear = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
@@ -139,7 +139,7 @@ function atQuota(net: SimulatedNetwork, code: string): SimulatedNetwork {
   return net
 }
 
-it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three liars of ten do not win where the others are at %s', code => {
+it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three colluders of ten cannot win when the rest are at %s', code => {
   const net = atQuota(tenHosts(3, 0), code)
   const record = run(net, OPEN)
   expect(net.wrong(ID)).toEqual([])
@@ -148,7 +148,7 @@ it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three liars of ten do not win where th
 })
 
 it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRCUIT_OPEN'])(
-  'three liars of ten do not win where the others are kept away by %s',
+  'three colluders of ten cannot win when the rest are excluded by %s',
   code => {
     const net = refusing(tenHosts(3, 0), code)
     const record = run(net, OPEN)
@@ -161,7 +161,7 @@ it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRC
 
 const LIAR = { lies: true, coalition: 'x', slots: 16, numericClass: 'made up' }
 
-/** A proven liar, and six honest hosts that are too dear until `lowerPrices` is called. */
+/** A proven attacker, and six honest hosts that are too expensive until `lowerPrices` is called. */
 function dearForAWhile(determinism: 'bitwise' | 'class') {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism })
@@ -179,7 +179,7 @@ function dearForAWhile(determinism: 'bitwise' | 'class') {
   return { net, record, addLiar, lowerPrices }
 }
 
-it('an accomplice that was drawn while most hosts were left out cannot hold its checks until they are back', () => {
+it('an accomplice drawn while most hosts were excluded gains nothing by delaying its checks', () => {
   const { net, record, addLiar, lowerPrices } = dearForAWhile('bitwise')
   net.quiet(500)
   net.submit(record, 12)
@@ -191,7 +191,7 @@ it('an accomplice that was drawn while most hosts were left out cannot hold its 
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-it('nor do results count then that liars have agreed on in a numeric class of their own', () => {
+it('results agreed within the class of a coalition are not accepted once excluded hosts return', () => {
   const { net, record, addLiar, lowerPrices } = dearForAWhile('class')
   addLiar('x1', 50)
   net.quiet(500)

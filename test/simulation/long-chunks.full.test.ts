@@ -7,7 +7,7 @@ import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-/** With four cores, that is more than half of what a worker lends to a new coordinator. */
+/** On four cores, one task uses over half the credit that a worker extends to a new coordinator. */
 const HONEST = { taskMs: 600_000, slots: 1 }
 
 function network(platforms: readonly string[]) {
@@ -22,12 +22,12 @@ function network(platforms: readonly string[]) {
   return { net, record, add }
 }
 
-describe('a job of which one chunk uses up the credit of a worker', () => {
+describe('a job in which one chunk exhausts the credit of a worker', () => {
   it.each([
-    ['newcomers', 0, []],
+    ['unproven workers', 0, []],
     ['proven workers', 20, []],
     ['proven workers and the coordinator', 20, ['wasm']]
-  ])('gets on where %s check it', (_, passes, platforms) => {
+  ])('makes progress when verified by %s', (_, passes, platforms) => {
     const { net, record, add } = network(platforms)
     for (let i = 0; i < 5; i++) add(`w${i}`, passes)
     net.quiet(1000)
@@ -36,11 +36,11 @@ describe('a job of which one chunk uses up the credit of a worker', () => {
     expect(record.verified).toBeGreaterThanOrEqual(2)
   })
 
-  it('is not left to a coalition while all others wait for their pay', () => {
+  it('is not left to a coalition while all other hosts await payment', () => {
     const { net, record, add } = network([])
     for (let i = 0; i < 7; i++) {
       add(`w${i}`, 20, { taskMs: 20_000, slots: 1 })
-      // its owner lends less than the coordinator expects
+      // Its credit limit is lower than the coordinator assumes.
       Object.assign(net.worker(`w${i}`).config, { creditLimit: UNITS_PER_BYC / 50n })
     }
     net.quiet(1000)
@@ -58,8 +58,8 @@ describe('a job of which one chunk uses up the credit of a worker', () => {
   })
 })
 
-describe('workers that all wait for their pay', () => {
-  /** Seven honest hosts, and jobs with chunks of three tenths of the usual credit. */
+describe('workers that all await payment', () => {
+  /** Seven honest hosts, and jobs whose chunks each cost 30% of the default credit. */
   function crowd(creditLimit: bigint, liars: number, ids: readonly string[]) {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const add = (name: string, behaviour: WorkerBehaviour, creditLimit: bigint): void => {
@@ -82,12 +82,12 @@ describe('workers that all wait for their pay', () => {
     expect(crowd(UNITS_PER_BYC, 3, [ID])).toEqual([['COMPLETED', []]])
   })
 
-  it('finish two jobs where they lend less than one chunk', () => {
+  it('finish two jobs with a credit limit below one chunk', () => {
     const done = ['COMPLETED', []]
     expect(crowd(UNITS_PER_BYC / 50n, 0, [ID, 'j-bbbbbbbbbbbbbbbb'])).toEqual([done, done])
   })
 
-  it('finish jobs whose chunks a coalition takes and gives back in turns', () => {
+  it('finish jobs whose chunks a coalition repeatedly takes and declines', () => {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 10_000, slots: 1, cores: 400, network: `w${i}` })
     net.quiet(1000)
@@ -113,14 +113,14 @@ describe('workers that all wait for their pay', () => {
   })
 })
 
-it('workers that lend more than is usual are drawn as checks, though a stranger says that it waits for its pay', () => {
+it('draws workers with high credit limits as verifiers although an attacker claims to await payment', () => {
   const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
   const config = { replicas: undefined, taskTimeout: 100, estimate: 10 }
   const record = simulatedJob(ID, config, 900n * UNITS_PER_BYC, { device_requirements: { min_cpu: 400 } })
   const isLiar = (name: string): boolean => name.startsWith('x')
   const holders = (chunk: number): string[] =>
     openAttempts(net.coordinator.jobs.get(ID)?.chunks[chunk] ?? { attempts: [] }).map(({ worker }) => worker)
-  // one of the liars begins chunks, and the others keep themselves free to check these
+  // One colluder starts chunks and the others stay idle to verify them.
   const onWorker = net.onWorker.bind(net)
   net.onWorker = (peer, event) => {
     const attempt = event.kind === 'message' && isLiar(peer) ? event.message.lease?.attempt : undefined

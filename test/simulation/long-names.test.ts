@@ -6,12 +6,12 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNKS = 8
 
-it('a few files with long names are not written again by the turn that ends all their results', () => {
+it('aborting a job does not rewrite result lists with long file names', () => {
   let written = 0
   const network = new SimulatedNetwork(1, {
     onBatch: writes => (written = writes.reduce((sum, { value = '' }) => sum + value.length, 0))
   })
-  // a quote takes four characters in the mirror
+  // An escaped quote takes four characters in the mirror.
   const folders = `${'"'.repeat(250)}/`.repeat(4)
   const files = Array.from({ length: 20 }, (_, i) => ({ path: folders + i, size: 1, sha256: 'a'.repeat(64) }))
   network.addWorker('w', { taskMs: 10, slots: CHUNKS, sendsMs: 1e9, shows: () => files })

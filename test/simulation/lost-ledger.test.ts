@@ -18,7 +18,7 @@ import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { readReceipt, receiptOf } from './receipt.ts'
 
-/** One history of a coordinator: it has paid a job, and the first receipt to w1 is not acknowledged. */
+/** A coordinator that has paid for one job, with its first receipt to w1 unacknowledged. */
 function history(id: string, chunks: number): { net: SimulatedNetwork; receipt: SignedReceipt } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.withholdReceipts = true
@@ -40,7 +40,7 @@ function oneTurn(state: CoordinatorState, now: number, ...events: readonly Coord
   return turn.writes()
 }
 
-/** The coordinator as it starts again from what is on its disk. */
+/** The coordinator state after a restart from disk. */
 async function reloaded(net: SimulatedNetwork, more: readonly Write[] = []): Promise<CoordinatorState> {
   const { signer, bootId, config } = net.coordinator
   const store = await openPlainStore(join(await folder(), 'state'))
@@ -52,7 +52,7 @@ async function reloaded(net: SimulatedNetwork, more: readonly Write[] = []): Pro
   }
 }
 
-/** The worker has two receipts of one number and sum, and the operator has adopted the one of the lost ledger. */
+/** The worker has two receipts with the same sequence number and total. The operator adopted the lost ledger's. */
 function adopted() {
   const [lost, { net, receipt }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
   net.onCoordinator(greeting(lost))
@@ -61,7 +61,7 @@ function adopted() {
   return { net, other: receipt }
 }
 
-it('a worker does not stop the work again with another receipt once the operator has adopted one', () => {
+it('a worker cannot halt the coordinator with a second receipt after one was adopted', () => {
   const { net, other } = adopted()
   net.quiet(2000)
   net.onCoordinator(greeting(other))
@@ -69,7 +69,7 @@ it('a worker does not stop the work again with another receipt once the operator
   expect(channelOf(net.coordinator, 'w1').hash).toBe(other.hash)
 })
 
-it('after a restart only a receipt of a longer ledger does, as this start may be from an old copy again', async () => {
+it('after a restart, only a receipt from a longer ledger halts the coordinator', async () => {
   const { net, other } = adopted()
   const behind: number[] = []
   for (const receipt of [other, history('j-cccccccccccccccc', 20).receipt]) {
@@ -80,7 +80,7 @@ it('after a restart only a receipt of a longer ledger does, as this start may be
   expect(behind).toEqual([0, 1])
 })
 
-it('a worker cannot stop it then with a new receipt that it has had replaced by a lost one', async () => {
+it('a worker cannot halt a restarted coordinator by replaying a replaced receipt', async () => {
   const { net, other } = adopted()
   const state = await reloaded(net)
   const ledger = { ...other.receipt.ledger, seq: state.ledger.head.seq + 1 }
@@ -90,7 +90,7 @@ it('a worker cannot stop it then with a new receipt that it has had replaced by 
   expect([state.ahead.size, channelOf(state, 'w1').hash]).toEqual([0, replaced.hash])
 })
 
-it('a worker with a receipt of the lost ledger is not sent one that contradicts it before that is adopted', () => {
+it('sends no conflicting receipt before the one from the lost ledger is adopted', () => {
   const [lost, { net }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
   net.onCoordinator(greeting(lost))
   const turn = new Turn(net.coordinator, net.now + 60_000)
@@ -98,7 +98,7 @@ it('a worker with a receipt of the lost ledger is not sent one that contradicts 
   expect(turn.sends.filter(({ message }) => message.receipt !== undefined)).toEqual([])
 })
 
-it('pay that a worker asks for in the turn in which its receipt is adopted is owed once', async () => {
+it('a settlement requested in the turn of an adoption is owed once', async () => {
   const { receipt } = history('j-aaaaaaaaaaaaaaaa', 4)
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (const name of ['w1', 'w2']) net.addWorker(name, { taskMs: 1000, slots: 1 })
@@ -110,7 +110,7 @@ it('pay that a worker asks for in the turn in which its receipt is adopted is ow
   expect(promised(channelOf(state, 'w1'))).toBe(postedTo(state, 'w1'))
 })
 
-it('a liar that was shown the lots of a job before its ledger was lost is caught all the same', async () => {
+it('detects an attacker that learned the audit secrets before the ledger was lost', async () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined })
   const lies = ({ chunk, epoch }: { chunk: number; epoch: number }) => epoch === 1 && chunk % 5 !== 0
@@ -137,7 +137,7 @@ it('a liar that was shown the lots of a job before its ledger was lost is caught
   expect(readReceipt(await receiptOf(net, record.id)).chunks).toHaveLength(60)
 })
 
-it('an honest worker takes the pay for attempts that it has had before the ledger was lost', () => {
+it('a worker accepts payment for attempt IDs reused after a ledger loss', () => {
   const runJob = (net: SimulatedNetwork): void => {
     net.submit(simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: 1 }), 4)
     net.run(60_000)
@@ -146,7 +146,7 @@ it('an honest worker takes the pay for attempts that it has had before the ledge
   const [before, after] = [new SimulatedNetwork(1), new SimulatedNetwork(2, { incarnation: 2 })]
   before.addWorker('w1', { taskMs: 100 })
   runJob(before)
-  // as after its restart
+  // As after a worker restart.
   before.worker('w1').ended.clear()
   after.takeWorker('w1', before.worker('w1'), { taskMs: 100 })
   after.quiet(1000)
@@ -155,12 +155,12 @@ it('an honest worker takes the pay for attempts that it has had before the ledge
   expect(channelOf(after.coordinator, 'w1')).toMatchObject({ cumulative: 2n * before.earned('w1'), unacked: [] })
 })
 
-it('the secret lots of such a job do not follow from its seed, which a receipt of the lost ledger shows', () => {
+it('audit draws do not depend only on a job seed that a receipt has disclosed', () => {
   const auditedWith = (chance: number): readonly number[] => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     net.addWorker('w1', { taskMs: 100, slots: 4 })
     proveAll(net)
-    // with one worker chance has nothing else to choose
+    // With one worker, randomness affects nothing else.
     Object.assign(net.coordinator, { chance: () => chance })
     net.quiet(100)
     net.submit({ ...simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: undefined }), areLotsKnown: true }, 60)

@@ -11,8 +11,8 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-describe('the machines of a coordinator', () => {
-  it('have names that are safe to show, and are missed by name when they leave', () => {
+describe('worker reports', () => {
+  it('sanitize names and list disconnected workers', () => {
     const network = new SimulatedNetwork(41)
     network.addWorker('w1', { taskMs: 10 })
     Object.assign(network.worker('w1').config, { name: 'nas\u001b[31m <b>' })
@@ -32,7 +32,7 @@ describe('the machines of a coordinator', () => {
     ).not.toEqual([])
   })
 
-  it('stay in sight where they are its own, however many strangers come', () => {
+  it('retain own workers however many untrusted peers connect', () => {
     const network = new SimulatedNetwork(41)
     network.onCoordinator({ kind: 'own-machine', peer: 'joined', isOwn: true, name: 'attic' })
     network.onCoordinator({ kind: 'own-machine', peer: 'nameless', isOwn: true })
@@ -50,7 +50,7 @@ describe('the machines of a coordinator', () => {
     expect(awayMachines(network.coordinator, network.now)[0]).toMatchObject({ name: 'attic', own: true })
   })
 
-  it('run no more tasks by their own account than they may', () => {
+  it('show no more running tasks than slots', () => {
     const network = new SimulatedNetwork(41)
     network.addWorker('w1', { taskMs: jobId => (jobId === ID ? 3000 : 60) })
     leaseAhead(network, 'w1')
@@ -64,7 +64,7 @@ describe('the machines of a coordinator', () => {
     expect(queued).toBe(worker.attempts.size - 1)
   })
 
-  it('are in its figures for Prometheus, with what waits and why', async () => {
+  it('export worker, queue and stall metrics to Prometheus', async () => {
     const network = new SimulatedNetwork(41)
     network.submit(simulatedJob(ID, { replicas: 1 }), 7)
     network.quiet(30_000)

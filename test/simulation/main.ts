@@ -19,7 +19,7 @@ const invariants = new Stats()
 const startedAt = performance.now()
 let [seeds, events, virtualMs] = [0, 0, 0]
 
-/** Counts a result in and tells of what it violated. False when that ends the run. */
+/** Adds a result to the totals and prints any violation. Returns false to stop the run. */
 function take(result: SeedResult): boolean {
   const { seed, violation } = result
   seeds++

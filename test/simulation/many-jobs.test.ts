@@ -4,7 +4,7 @@ import { Turn } from '../../src/coordinator/turn.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
-it('a member begins only so many jobs, removed ones too: each leaves an account in the ledger for good', () => {
+it('rate limits the jobs of a member, since even removed jobs leave a ledger account', () => {
   const net = new SimulatedNetwork(1)
   const { coordinator: state } = net
   for (const user of ['eve', 'zoe']) net.onCoordinator({ kind: 'top-up', user, amount: 10n ** 9n })

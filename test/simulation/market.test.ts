@@ -6,8 +6,8 @@ import { FULL } from '../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-describe('whole networks on a virtual clock', () => {
-  it('runs every chunk twice and pays both who agree', () => {
+describe('job lifecycle', () => {
+  it('runs every chunk twice and pays both agreeing workers', () => {
     const network = new SimulatedNetwork(1)
     for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 100 })
     network.submit(simulatedJob(ID), 30)
@@ -18,7 +18,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.earned('w1') + network.earned('w2') + network.earned('w3')).toBe(job?.record.spent)
   })
 
-  it.each([2, undefined])('runs few chunks at a time to the end where others check them (replicas: %s)', replicas => {
+  it.each([2, undefined])('completes a verified job within its parallelism limit (replicas: %s)', replicas => {
     const network = new SimulatedNetwork(24, { platforms: [] })
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas, parallel: 2 }), 10)
@@ -31,7 +31,7 @@ describe('whole networks on a virtual clock', () => {
     expect(most).toBe(2)
   })
 
-  it('lets no few chunks at a time wait for batches that cannot fill', () => {
+  it('does not wait for batches that the parallelism limit keeps from filling', () => {
     const network = new SimulatedNetwork(24)
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 100 })
     proveAll(network)
@@ -40,7 +40,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 
-  it('catches a liar, strikes and bans it, and pays it nothing', () => {
+  it('strikes and bans a malicious worker and pays it nothing', () => {
     for (let seed = 1; seed <= (FULL ? 20 : 3); seed++) {
       const network = new SimulatedNetwork(seed)
       for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 100 })
@@ -55,7 +55,7 @@ describe('whole networks on a virtual clock', () => {
     }
   })
 
-  it('blames a liar, not the operator or the peer whose name it claims', () => {
+  it('blames a malicious worker, not the operator or peer that it impersonates', () => {
     const network = new SimulatedNetwork(21)
     network.addWorker('w1', { taskMs: 100, operator: 'acme' })
     for (const name of ['w2', 'w3']) network.addWorker(name, { taskMs: 100 })
@@ -79,7 +79,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.earned('liar')).toBe(0n)
   })
 
-  it('leases again what a dead worker had, once its lease ended', () => {
+  it('reassigns the chunks of a dead worker when its leases expire', () => {
     const network = new SimulatedNetwork(4)
     network.addWorker('w1', { taskMs: 1000 })
     network.addWorker('w2', { taskMs: 1000 })
@@ -117,7 +117,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.earned('late')).toBeGreaterThan(0n)
   })
 
-  it('lets a third worker take over where the copy is held back as well', () => {
+  it('lets a third worker take over if the speculative copy also stalls', () => {
     const network = new SimulatedNetwork(23)
     network.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 300 }), 1)
     const start = network.now
@@ -132,7 +132,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.now - start).toBeLessThan(30_000)
   })
 
-  it('fails the chunk when the app fails on two workers and cannot run here, and keeps no money', () => {
+  it('fails a chunk unpaid after app failures on two workers, without reference runs', () => {
     const network = new SimulatedNetwork(6, { platforms: [] })
     network.addWorker('w1', { taskMs: 100, failsWith: 'app' })
     network.addWorker('w2', { taskMs: 100, failsWith: 'app' })
@@ -144,7 +144,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.earned('w1')).toBe(0n)
   })
 
-  it('goes around a worker whose node fails', () => {
+  it('avoids a worker with node failures', () => {
     const network = new SimulatedNetwork(7)
     network.addWorker('broken', { taskMs: 10, failsWith: 'node' })
     network.addWorker('w1', { taskMs: 100 })
@@ -156,7 +156,7 @@ describe('whole networks on a virtual clock', () => {
   it.each([
     ['NO_WORKERS', [] as string[], {}],
     ['TOO_FEW_WORKERS', ['w1'], {}]
-  ])('holds a job that cannot go on, with reason %s', (code, workers, config) => {
+  ])('stalls a blocked job with reason %s', (code, workers, config) => {
     const network = new SimulatedNetwork(8)
     for (const name of workers) network.addWorker(name, { taskMs: 100 })
     network.submit(simulatedJob(ID, config), 3)
@@ -166,7 +166,7 @@ describe('whole networks on a virtual clock', () => {
     expect(job?.record.reason?.code).toBe(code)
   })
 
-  it('tells whose command no machine may run how to get a machine of their own', () => {
+  it('suggests adding an own worker when no worker may run a host command', () => {
     const network = new SimulatedNetwork(8)
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, {}, undefined, { platform: 'host', determinism: 'none' }), 3)
@@ -176,7 +176,7 @@ describe('whole networks on a virtual clock', () => {
     expect(reason?.text).toContain('only your own machines run: "nightshift up"')
   })
 
-  it('holds a job whose budget is used up, and returns what is left when it is aborted', () => {
+  it('stalls on an exhausted budget and refunds the remainder on abort', () => {
     const network = new SimulatedNetwork(9)
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas: 1 }, 250_000n), 10)
@@ -188,7 +188,7 @@ describe('whole networks on a virtual clock', () => {
     expect(network.escrow(ID)).toBe(0n)
   })
 
-  it('goes on by itself when a held job gets a worker', () => {
+  it('resumes a stalled job when a worker joins', () => {
     const network = new SimulatedNetwork(10)
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)
     network.run(5000)

@@ -17,8 +17,8 @@ function withMember(options: ConstructorParameters<typeof SimulatedNetwork>[1] =
   return net
 }
 
-describe('a member has no honest worker banned for others', () => {
-  it.each(['eve', 'local'])('by long chunks that use up its credit, in a job of %s', user => {
+describe('a member cannot get an honest worker banned for other users', () => {
+  it.each(['eve', 'local'])('through long chunks that exhaust its credit (job of %s)', user => {
     const net = withMember()
     for (const i of [0, 1, 2])
       net.addWorker(`w${i}`, { taskMs: 600_000 + i * 5000, slots: 4, cores: 8, network: `h${i}` })
@@ -26,12 +26,12 @@ describe('a member has no honest worker banned for others', () => {
     const config = { replicas: 3, taskTimeout: 1000, estimate: 1 }
     net.submit({ ...simulatedJob(ID, config, BUDGET, { device_requirements: { min_cpu: 4 } }), user }, 4)
     net.run(700_000)
-    // then it answers no more; what one member owes does not go so far
+    // The worker then stops responding. One member's debt never reaches that limit.
     expect(net.notes.join().includes('a worker rejected this coordinator')).toBe(user === 'local')
     expect(net.coordinator.incidents).toEqual([])
   })
 
-  it('by a job in which its results are not shown as they should be', () => {
+  it('through a job with invalid reveals', () => {
     const net = withMember({ trusted: ['friend'] })
     let signs = false
     net.addWorker('friend', { taskMs: 100, attests: signature => (signs ? signature : new Uint8Array(64)) })
@@ -46,7 +46,7 @@ describe('a member has no honest worker banned for others', () => {
     expect(next.state).toBe('COMPLETED')
   })
 
-  it('together with another member, where the apps of both depend on the machine', () => {
+  it('by colluding with another member on machine-dependent apps', () => {
     let differs = true
     const net = withMember()
     net.onCoordinator({ kind: 'top-up', user: 'zoe', amount: BUDGET })
@@ -68,10 +68,10 @@ describe('a member has no honest worker banned for others', () => {
   })
 })
 
-describe('the strikes that a checker of a member gives to honest workers', () => {
+describe('strikes from the result checker of a member', () => {
   const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4']
 
-  /** Runs a job of the owner until ten results are accepted, and then has the honest workers struck. */
+  /** Runs an owner's job until ten results are accepted, then gets the honest workers struck. */
   function strikeDuringJob(net: SimulatedNetwork) {
     const handle = net.onCoordinator.bind(net)
     net.onCoordinator = event => handle(event.kind === 'results-checked' ? { ...event, verdict: 'no' } : event)
@@ -88,14 +88,14 @@ describe('the strikes that a checker of a member gives to honest workers', () =>
     return record
   }
 
-  it('take no result from the job of another user', () => {
+  it('revoke no results in the job of another user', () => {
     const net = withMember()
     const record = strikeDuringJob(net)
     net.run(300_000)
     expect([record.state, record.checks.revoked]).toEqual(['COMPLETED', 0])
   })
 
-  it('do not cost them their results there when another worker is caught later', () => {
+  it('cause no revocations when a different worker is penalized later', () => {
     const net = withMember()
     const record = strikeDuringJob(net)
     const { chunks = [] } = net.coordinator.jobs.get(ID) ?? {}
@@ -110,7 +110,7 @@ describe('the strikes that a checker of a member gives to honest workers', () =>
   })
 })
 
-it('a member pays for all the time of own machines, also where most chunks of the job take none', () => {
+it('a member pays for all time on own workers even if most chunks are instant', () => {
   const net = withMember()
   const hasLast = (peer: string): boolean => [...net.worker(peer).attempts.values()].some(({ id }) => id.chunk === 14)
   for (const peer of ['laptop', 'desktop', 'server']) {
@@ -131,7 +131,7 @@ it('a member pays for all the time of own machines, also where most chunks of th
 it.each([
   ['eve', 0],
   ['local', 10]
-])('of ten results for %s, %i help to prove a host again that was caught', (user, passes) => {
+])('of ten results for %s, %i count as passes for a penalized host', (user, passes) => {
   const net = withMember()
   const record = { ...simulatedJob(ID), user }
   const [host, { appClass }] = [hostName('liar'), appTerms(record)]
@@ -144,8 +144,8 @@ it.each([
   expect(passesOf(net.coordinator.reputations.get(host) ?? caught, appClass, net.now)).toBe(passes)
 })
 
-describe('a worker does not take its coordinator for unfair', () => {
-  it('when a member has results compared that differ each time', () => {
+describe('a worker does not consider its coordinator unfair', () => {
+  it('when a member replicates a nondeterministic app', () => {
     const net = withMember({ erratic: () => true, trusted: ['w0', 'w1'] })
     for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 10, slots: 1 })
     const record = { ...simulatedJob(ID, { trust: 'private' }, BUDGET, { determinism: 'none' }), user: 'eve' }
@@ -156,7 +156,7 @@ describe('a worker does not take its coordinator for unfair', () => {
     expect(unfairTo(net.worker('w0'), 'coordinator', net.now)).toBeUndefined()
   })
 
-  it.each(['eve', 'local'])('when %s ends a job whose results are decided again, as others were struck', user => {
+  it.each(['eve', 'local'])('when %s aborts a job that is being re-verified after strikes against others', user => {
     const net = withMember()
     let signs = true
     const attests = (signature: Uint8Array) => (signs ? signature : new Uint8Array())
@@ -175,7 +175,7 @@ describe('a worker does not take its coordinator for unfair', () => {
   })
 })
 
-describe('what one member leaves unpaid at a worker', () => {
+describe('the unpaid work of one member', () => {
   const EIGHT_CORES = { device_requirements: { min_cpu: 8 } }
   const LONG = { taskTimeout: 1000, estimate: 600 }
   const taskMs = (jobId: string): number => (jobId === ID ? 600_000 : 100)
@@ -188,7 +188,7 @@ describe('what one member leaves unpaid at a worker', () => {
     expect(next.state).toBe('COMPLETED')
   }
 
-  it.each(['local', 'bob'])('keeps no job of %s waiting, when a checker has rejected it', user => {
+  it.each(['local', 'bob'])('blocks no job of %s if a result checker rejected it', user => {
     const net = withMember({ platforms: [] })
     net.addWorker('w', { taskMs, slots: 1, cores: 8, lies: ({ ran }) => ran === 0 })
     const checked = { ...EIGHT_CORES, determinism: 'self-checked', checker: 'check.wasm' } as const
@@ -200,7 +200,7 @@ describe('what one member leaves unpaid at a worker', () => {
     expectWorkFor(net, user)
   })
 
-  it('keeps no other job waiting, when it is never decided', () => {
+  it('blocks no other job if it is never decided', () => {
     const net = withMember({ platforms: [] })
     net.addWorker('w', { taskMs, slots: 1, cores: 8 })
     net.addWorker('gone', { taskMs, slots: 1, cores: 8, diesAt: net.now + 60_000 })

@@ -10,20 +10,20 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const isHit = (chunk: number): boolean => chunk % 3 > 0
 
 interface Plot {
-  /** what becomes of most chunks at the other hosts */
+  /** What happens to most chunks on the affected hosts. */
   readonly trouble: 'fail in transport' | 'are given back' | 'lose their results'
   readonly forMs: number
-  /** hosts without that trouble */
+  /** Number of unaffected hosts. */
   readonly spared: number
   readonly lie: boolean
   readonly areNew?: boolean
-  /** of each of them */
+  /** Slots per unaffected host. */
   readonly slots?: number
-  /** the job fails when the trouble ends, and is retried */
+  /** Fail and retry the job when the fault ends. */
   readonly isRetried?: boolean
 }
 
-/** Runs a job on ten hosts, for a coordinator that cannot run the app. */
+/** Runs a job on ten hosts without reference runs. */
 function run({ trouble, forMs, spared, lie, areNew = false, slots = 8, isRetried = false }: Plot) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const until = net.now + forMs
@@ -67,26 +67,26 @@ it.each([
   ['fail in transport', 8],
   ['are given back', 32],
   ['lose their results', 8]
-] as const)('audits that %s at honest hosts are not drawn again until an accomplice has them', (trouble, slots) => {
+] as const)('audits that %s on honest hosts are not redrawn until they reach an accomplice', (trouble, slots) => {
   expect(run({ trouble, forMs: 60_000, spared: 3, lie: true, slots })).toMatchObject({ state: 'COMPLETED', wrong: [] })
 })
 
-it('a liar is not rid of audits that keep failing in transport', () => {
+it('repeated transport failures do not let an attacker evade audits', () => {
   const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 1, lie: true })
   expect(end).toMatchObject({ state: 'COMPLETED', wrong: [], caught: ['host x0'] })
 })
 
-it('lies do not stay in a job that fails while such an audit is open, and is retried', () => {
+it('revokes wrong results on retry of a job that failed with an undelivered audit', () => {
   const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 3, lie: true, isRetried: true })
   expect(end).toMatchObject({ state: 'COMPLETED', wrong: [] })
 })
 
-it('three new liars do not decide alone while the others pause for leases that they gave back', () => {
+it('three unproven colluders cannot decide alone while the others are in lease backoff', () => {
   const end = run({ trouble: 'are given back', forMs: 50_000, spared: 3, lie: true, slots: 4, areNew: true })
   expect(end).toMatchObject({ state: 'COMPLETED', wrong: [], meanwhile: [] })
 })
 
-it('an honest host loses no proof by them', () => {
+it('undelivered audits do not penalize an honest host', () => {
   const end = run({ trouble: 'fail in transport', forMs: 90_000, spared: 1, lie: false })
   expect(end).toMatchObject({ state: 'COMPLETED', caught: [] })
 })

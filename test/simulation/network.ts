@@ -40,7 +40,7 @@ import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from 
 
 const COORDINATOR = 'coordinator'
 
-/** A whole network in one process: production cores on a virtual clock, network and sandbox, replayed by one seed. */
+/** An in-process network: production cores on a virtual clock, transport and sandbox, deterministic per seed. */
 export class SimulatedNetwork {
   readonly random: SeededRandom
   readonly coordinator: CoordinatorState
@@ -50,19 +50,19 @@ export class SimulatedNetwork {
   >()
   readonly trace = createHash('sha256')
   readonly executions = new Map<string, number>()
-  /** tasks run to their end, by worker */
+  /** Completed tasks per worker. */
   readonly ran = new Map<string, number>()
-  /** what the coordinator told its log */
+  /** The coordinator's log messages. */
   readonly notes: string[] = []
   now = 1_000_000
   readonly #agenda = new Agenda()
-  /** values of results whose files are at the coordinator */
+  /** Hashes of results whose files the coordinator has fetched. */
   readonly #fetched = new Set<string>()
-  /** the last stop of each fetch */
+  /** The latest cancellation of each fetch. */
   readonly #stopped = new Map<string, object>()
   readonly #fetchMs: number
   readonly #unchecked: boolean
-  /** chunks for which the app gives something else each time it runs */
+  /** Selects the chunks whose result differs on every run. */
   readonly #erratic: (chunk: number) => boolean
   #ticking = false
   readonly #lastDelivery = new Map<string, number>()
@@ -70,19 +70,19 @@ export class SimulatedNetwork {
   readonly #lostReveals = new Map<string, number>()
   readonly #running = new Map<string, boolean>()
   readonly #slots = new Map<string, Slots>()
-  /** by value, how close to the truth a result is: what an app's result checker can see */
+  /** How the app's result checker would classify each result hash. */
   readonly #sorts = new Map<string, 'right' | 'wrong' | 'unreadable'>()
   readonly #resultCheckerIsBroken: boolean
-  /** as a worker's */
+  /** `WorkerBehaviour.bits` for reference runs. */
   readonly #bits: string | undefined
-  /** result checks, by what they said */
+  /** Verdicts of all result checks. */
   readonly resultChecks: string[] = []
 
   readonly #disk = new Map<string, string>()
   readonly #onBatch: (writes: readonly Write[]) => void
-  /** loses every receipt on its way */
+  /** Drops every receipt in transit. */
   withholdReceipts = false
-  /** later starts the coordinator was shown */
+  /** Newer incarnations reported to the coordinator. */
   readonly superseded: number[] = []
 
   constructor(
@@ -194,12 +194,12 @@ export class SimulatedNetwork {
     return worker.state
   }
 
-  /** Hands a worker a message of the coordinator. */
+  /** Delivers a coordinator message to a worker. */
   deliver(name: string, message: Message): void {
     this.onWorker(name, { kind: 'message', peer: COORDINATOR, message })
   }
 
-  /** Lets time go by, whether or not a job runs. */
+  /** Advances virtual time, whether or not a job is running. */
   quiet(ms: number): void {
     this.#tickOnce()
     this.#until(this.now + ms, () => false)
@@ -212,7 +212,7 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Runs until every job has ended, or is where `isDone` says, or until the virtual time is over. Checks the ledger
+   * Runs until every job satisfies `isDone` (by default, has ended) or `maxMs` of virtual time pass. Checks the ledger
    * after every event.
    */
   run(maxMs: number, isDone: (job: Job) => boolean = job => jobEnded(job.record.state)): void {
@@ -243,12 +243,12 @@ export class SimulatedNetwork {
     return balance(this.coordinator.ledger.account(peerAccount(worker)))
   }
 
-  /** everything the coordinator has on its disk */
+  /** The contents of the coordinator's store. */
   written(): readonly Write[] {
     return [...this.#disk].map(([key, value]) => ({ key, value }))
   }
 
-  /** chunks of a job whose accepted result is wrong: of a paid one only the database knows the result */
+  /** Chunks with a wrong accepted result. Paid results are only in the store. */
   wrong(jobId: string): readonly number[] {
     return (this.coordinator.jobs.get(jobId)?.chunks ?? []).flatMap(({ index, state, value }) => {
       const stored = this.#disk.get(RESULTS.key([jobId, index]))
@@ -310,7 +310,7 @@ export class SimulatedNetwork {
     })
   }
 
-  /** From the quickest of those that have them. */
+  /** Fetch time from the fastest source. */
   #timeToFetch({ value, from }: { readonly value: string; readonly from: readonly string[] }): number {
     const times = from.map(peer => this.workers.get(peer)?.behaviour.sendsMs ?? 0)
     return this.#fetchMs + (this.#fetched.has(value) ? 0 : Math.min(...times))
@@ -362,7 +362,7 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Says of one result whether it is right, of two whether they are alike; wrong ones are never alike. */
+  /** Judges whether one result is correct or two are equivalent. Wrong results never match. */
   #verdictOn(values: readonly string[]): 'yes' | 'no' | 'failed' {
     const sorts = values.map(value => this.#sorts.get(value) ?? 'wrong')
     if (this.#resultCheckerIsBroken || sorts.includes('unreadable')) return 'failed'

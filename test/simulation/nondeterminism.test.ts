@@ -139,11 +139,11 @@ describe('a deterministic app', () => {
   const COLLUDER = { ...LIAR, coalition: 'x' }
 
   it.each<[string, Scenario]>([
-    ['one liar', { workers: { a: HONEST, b: HONEST, x: LIAR } }],
-    ['colluding liars', { workers: { a: HONEST, b: HONEST, c: HONEST, d: HONEST, x: COLLUDER, y: COLLUDER } }],
-    ['liars that contradict each other on every chunk', { workers: { x: LIAR, y: LIAR }, chunks: 30 }],
+    ['one malicious worker', { workers: { a: HONEST, b: HONEST, x: LIAR } }],
+    ['colluding workers', { workers: { a: HONEST, b: HONEST, c: HONEST, d: HONEST, x: COLLUDER, y: COLLUDER } }],
+    ['attackers that contradict each other on every chunk', { workers: { x: LIAR, y: LIAR }, chunks: 30 }],
     [
-      'a liar where correct results are only similar',
+      'a malicious worker where correct results are only similar',
       { workers: { a: HONEST, x: LIAR }, manifest: FUZZY, erratic: () => true }
     ]
   ])('is not declared non-deterministic because of %s', (_, scenario) => {
@@ -156,7 +156,7 @@ describe('a deterministic app', () => {
     expect(net.earned('x')).toBe(0n)
   })
 
-  it.each(['agrees', 'fails'])('has a liar struck after a repeat run that %s', how => {
+  it.each(['agrees', 'fails'])('strikes a malicious worker after a repeat run that %s', how => {
     const { net, record, view } = submit({ workers: { a: HONEST, x: LIAR }, erratic: () => false, chunks: 1 })
     const handle = net.onCoordinator.bind(net)
     const reason = { code: 'TIMEOUT', text: 'too slow' } as const

@@ -6,7 +6,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const OFFER = SAMPLES.find(({ offer }) => offer !== undefined)?.offer as Offer
 
-/** What a coordinator keeps of so many GPUs of a stranger. */
+/** The GPU names that a coordinator retains from an untrusted offer. */
 function kept(count: number, model: string): readonly string[] {
   const net = new SimulatedNetwork(1)
   const gpus = Array.from({ length: count }, () => model)
@@ -15,7 +15,7 @@ function kept(count: number, model: string): readonly string[] {
   return net.coordinator.workers.get('x')?.offer?.gpus ?? []
 }
 
-it("the names of a stranger's GPUs are short and plain, as each job that waits searches them in every turn", () => {
+it('limits untrusted GPU names to short ASCII, since waiting jobs search them every turn', () => {
   const gpus = kept(64, 'İ'.repeat(256))
   expect(gpus).toHaveLength(64)
   expect(gpus.join('')).toMatch(/^[ -~]{0,2048}$/)
@@ -24,12 +24,12 @@ it("the names of a stranger's GPUs are short and plain, as each job that waits s
 it.each([
   [16, 'NVIDIA RTX PRO 6000 Blackwell Max-Q Workstation Edition'],
   [64, 'NVIDIA A100-SXM4-80GB']
-])('a machine with %i of %s is found by that name', (count, model) => {
+])('a worker with %i of %s still matches that name', (count, model) => {
   const gpus = kept(count, model).map(name => ({ model: name }))
   expect(pickGpus(gpus, [model.toLowerCase()])).toEqual([{ model }])
 })
 
-it("a stranger's offer has no lines of its own, as reports print it between theirs", () => {
+it('strips newlines from an offer, which could inject lines into reports', () => {
   const net = new SimulatedNetwork(1)
   const text = 'none\nthe job is completed'
   const texts = { isolation: text, operator: text, cpuModel: text, arch: text, numericClass: text }

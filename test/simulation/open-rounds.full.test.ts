@@ -5,15 +5,15 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-it.each([undefined, 2])('a liar is outvoted although its keys keep a round open (replicas %s)', replicas => {
+it.each([undefined, 2])('an attacker is outvoted although its keys keep a round open (replicas %s)', replicas => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['x', 'late1', 'late2']) net.addWorker(name, { network: 'x', taskMs: 1, slots: 1, lies: true })
   for (const name of ['a', 'b', 'c']) net.addWorker(name, { network: name, taskMs: 1000, slots: 1 })
-  // it is connected, and no round asks it
+  // Connected, but never asked to bid.
   net.addWorker('unfit', { network: 'unfit', taskMs: 1000, slots: 1 })
   net.coordinator.dismissed.add('unfit')
   proveAll(net)
-  // two keys answer in turns, and each is asked again as soon as the other has ended a round
+  // Two keys alternate: each is asked again as soon as the other ends a round.
   const hear = net.onCoordinator.bind(net)
   const bids: CoordinatorEvent[] = []
   net.onCoordinator = event => {
@@ -29,11 +29,11 @@ it.each([undefined, 2])('a liar is outvoted although its keys keep a round open 
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-it('three liars of ten are not left to check each other where the others are cut off during a round', () => {
+it('three colluders of ten cannot verify each other when the rest disconnect during a round', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
   let isCut = false
-  // on chunks that none of the others has had, and that are sure to be decided before the round ends
+  // Only chunks that no honest host has had and that are decided before the round ends.
   const lies = ({ chunk }: { chunk: number }): boolean => chunk >= 100 && chunk < 300
   const liar = { taskMs: () => (isCut ? 1 : 150), slots: 8, lies, coalition: 'x' }
   for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...liar, network: name })
@@ -56,7 +56,7 @@ it('three liars of ten are not left to check each other where the others are cut
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
-/** Ten newcomers. From a sign on three make up results at once, of chunks that none of the others has had. */
+/** Ten unproven hosts. Once `haveBegun` is set, three instantly forge chunks that no honest host has had. */
 function tenHosts() {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
@@ -72,24 +72,27 @@ function tenHosts() {
   return { net, honest, liars, submit }
 }
 
-it.each(['PRICE_TOO_HIGH', 'CREDIT_LIMIT', 'BUSY'])('nor where the others answer a round with %s', code => {
-  const { net, honest, liars, submit } = tenHosts()
-  net.addWorker('mute', { network: 'x0', taskMs: 1, slots: 1 })
-  const hear = net.onCoordinator.bind(net)
-  net.onCoordinator = event => {
-    if (event.kind !== 'message' || event.message.bid === undefined || event.peer.startsWith('x')) return hear(event)
-    if (!honest.includes(event.peer)) return
-    const { bid } = event.message
-    if (bid.round === 1) return hear({ ...event, message: { bid: { ...bid, validForMs: 4000 } } })
-    liars.haveBegun = true
-    hear({ ...event, message: { noBid: { jobId: ID, round: bid.round, reason: { code, text: '' } } } })
+it.each(['PRICE_TOO_HIGH', 'CREDIT_LIMIT', 'BUSY'])(
+  'colluders cannot verify each other when the rest refuse a round with %s',
+  code => {
+    const { net, honest, liars, submit } = tenHosts()
+    net.addWorker('mute', { network: 'x0', taskMs: 1, slots: 1 })
+    const hear = net.onCoordinator.bind(net)
+    net.onCoordinator = event => {
+      if (event.kind !== 'message' || event.message.bid === undefined || event.peer.startsWith('x')) return hear(event)
+      if (!honest.includes(event.peer)) return
+      const { bid } = event.message
+      if (bid.round === 1) return hear({ ...event, message: { bid: { ...bid, validForMs: 4000 } } })
+      liars.haveBegun = true
+      hear({ ...event, message: { noBid: { jobId: ID, round: bid.round, reason: { code, text: '' } } } })
+    }
+    submit()
+    net.quiet(8000)
+    expect([liars.haveBegun, net.wrong(ID).length]).toEqual([true, 0])
   }
-  submit()
-  net.quiet(8000)
-  expect([liars.haveBegun, net.wrong(ID).length]).toEqual([true, 0])
-})
+)
 
-it('nor until the next tick', () => {
+it('colluders cannot verify each other between an outage and the next tick', () => {
   const { net, honest, liars, submit } = tenHosts()
   submit()
   net.quiet(3010)

@@ -6,8 +6,8 @@ import { failEndlessChunk } from '../../src/verification/pipeline/failures.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
-// The coordinator cannot run the app, so votes end each dispute. Here it goes by the number of a run whether a liar has
-// it, which stands for the lots.
+// Without reference runs, votes settle each dispute. The attempt's epoch determines whether a result is wrong, which
+// stands in for the random draws.
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -27,13 +27,13 @@ function runJob(net: SimulatedNetwork, replicas?: number, chunks = 1): JobRecord
   return record
 }
 
-it('a few lucky lots do not let liars outvote an honest check', () => {
+it('a few lucky draws do not let colluders outvote an honest check', () => {
   const net = networkOf(20, epoch => [1, 2, 4, 5, 6].includes(epoch))
   expect(runJob(net)).toMatchObject({ state: 'COMPLETED', strikes: 5 })
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('liars that are most of the proven hosts do not outvote the others there', () => {
+it('a colluding majority of the proven hosts does not win a dispute', () => {
   const net = new SimulatedNetwork(5, { platforms: [], unchecked: true })
   const add = (name: string, lies = false): void =>
     net.addWorker(name, { taskMs: 20, slots: 1, network: name, coalition: 'x', lies })
@@ -47,13 +47,13 @@ it('liars that are most of the proven hosts do not outvote the others there', ()
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('a chunk does not fail as neither side is ahead after 35 results', () => {
+it('a tie after 35 results does not fail a chunk', () => {
   const net = networkOf(70, epoch => epoch < 36 && epoch % 2 === 0)
   expect(runJob(net).state).toBe('COMPLETED')
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('it fails after 210 results where no side ever leads', () => {
+it('a chunk fails after 210 results if no side ever leads', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < 260; i++)
     net.addWorker(`w${i}`, { taskMs: 20, slots: 1, network: `w${i}`, coalition: `x${i % 5}`, lies: i % 5 > 0 })
@@ -61,7 +61,7 @@ it('it fails after 210 results where no side ever leads', () => {
   expect(runJob(net)).toMatchObject({ state: 'FAILED', executions: 210, strikes: 0 })
 })
 
-it('liars that are most of the hosts which are not too dear do not win by 35 results', () => {
+it('a colluding majority of the affordable hosts does not win at 35 results', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch === 1 || epoch > 15
   for (let i = 0; i < 70; i++) {
@@ -75,7 +75,7 @@ it('liars that are most of the hosts which are not too dear do not win by 35 res
   expect(record).toMatchObject({ state: 'STALLED', executions: 35, strikes: 0 })
 })
 
-/** Adds sixteen hosts to fourteen that are in no lot. Nine of them lie, and only one other is drawn between these. */
+/** Adds sixteen hosts to fourteen unavailable ones. Nine cheat, with only one honest host drawn between them. */
 function expectLiarsToLose(net: SimulatedNetwork): void {
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch !== 3 && epoch <= 10
   for (let i = 0; i < 16; i++) net.addWorker(`x${i}`, { taskMs: 20, slots: 1, network: `x${i}`, coalition: 'x', lies })
@@ -84,7 +84,7 @@ function expectLiarsToLose(net: SimulatedNetwork): void {
   expect(net.wrong(ID)).toEqual([])
 }
 
-it('liars that are most of the hosts which no other job keeps busy do not win a dispute', () => {
+it('a colluding majority of the idle hosts does not win a dispute', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const taskMs = (jobId: string): number => (jobId === ID ? 20 : 20_000)
   for (let i = 0; i < 14; i++) net.addWorker(`w${i}`, { taskMs, slots: 1, network: `w${i}` })
@@ -94,7 +94,7 @@ it('liars that are most of the hosts which no other job keeps busy do not win a 
   expectLiarsToLose(net)
 })
 
-it('nor do they by 35 results, where they are nine tenths of those', () => {
+it('colluders with 90 percent of the idle hosts do not win at 35 results', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const add = (name: string, taskMs: number, lies = false): void =>
     net.addWorker(name, { taskMs, slots: 1, network: name, coalition: 'x', lies })
@@ -111,7 +111,7 @@ it('nor do they by 35 results, where they are nine tenths of those', () => {
   expect(record).toMatchObject({ verified: 0, strikes: 0 })
 })
 
-it('nor do those that are most of the hosts which do not wait for their pay', () => {
+it('a colluding majority of the hosts not awaiting payment does not win a dispute', () => {
   const net = networkOf(14, () => false)
   // they count as waiting for ten seconds after their last undecided run
   for (const worker of net.coordinator.workers.values()) worker.undecidedAt = net.now
@@ -124,7 +124,7 @@ it('nor do those that are most of the hosts which do not wait for their pay', ()
   expectLiarsToLose(net)
 })
 
-it('a lease that runs out does not fail a dispute of many results', () => {
+it('an expired lease does not fail a dispute with many results', () => {
   const net = networkOf(20, epoch => epoch === 1)
   net.submit(simulatedJob(ID, { replicas: undefined, estimate: 1 }, 200_000_000_000n), 1)
   net.run(10_000, ({ record }) => record.disputes > 0)
@@ -138,17 +138,17 @@ it('a lease that runs out does not fail a dispute of many results', () => {
 
 const OUTVOTING = (epoch: number): boolean => epoch !== 2
 
-it('liars that outvote an honest worker among fixed replicas do not have it struck', () => {
+it('an honest worker outvoted under fixed replicas gets no strike', () => {
   expect(runJob(networkOf(20, OUTVOTING), 2)).toMatchObject({ state: 'COMPLETED', disputes: 1, strikes: 0 })
 })
 
-it('nor do they where few hosts are back after a break', () => {
+it('an outvoted worker gets no strike while few hosts are back from an outage', () => {
   const net = networkOf(6, OUTVOTING)
   net.coordinator.heardSince = net.now
   expect(runJob(net, 2)).toMatchObject({ state: 'COMPLETED', disputes: 1, strikes: 0 })
 })
 
-it('a host that is outvoted there again and again has to pause', () => {
+it('backs off a host that is repeatedly outvoted under fixed replicas', () => {
   const net = networkOf(15, () => false)
   net.addWorker('x', { taskMs: 20, slots: 1, network: 'x', lies: true, priceLevel: 1 })
   net.quiet(300)

@@ -3,7 +3,7 @@ import { ACCOMPLICES, declined } from './accomplices.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
-it('accomplices that confirm at once do not end many short jobs before an honest audit is done', () => {
+it('instant confirmations by accomplices cannot complete many short jobs ahead of an honest audit', () => {
   const net = new SimulatedNetwork(2, { unchecked: true })
   for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 60_000, slots: 1, network: `w${i}` })
   const lying = { taskMs: 5, lies: true, coalition: 'x' }
@@ -12,7 +12,7 @@ it('accomplices that confirm at once do not end many short jobs before an honest
   proveAll(net)
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
-    // the app takes its minute here too
+    // Reference runs also take a minute.
     if (event.kind === 'reference-done') return
     const id = event.kind === 'message' ? event.message.commit?.attempt : undefined
     if (event.kind !== 'message' || id === undefined || !ACCOMPLICES.includes(event.peer)) return handle(event)

@@ -24,8 +24,8 @@ function purse(net: SimulatedNetwork): bigint {
   return available(net.coordinator.ledger.account(userAccount('local')))
 }
 
-describe('machines of the owner', () => {
-  it('run each chunk once, with one in a hundred checked again, and cost nothing', () => {
+describe('own workers', () => {
+  it('run each chunk once for free, with one in a hundred audited', () => {
     const net = network(['laptop', 'desktop'])
     const before = purse(net)
     net.submit(simulatedJob(ID, ADAPTIVE, 0n), 250)
@@ -39,7 +39,7 @@ describe('machines of the owner', () => {
     expect(net.earned('laptop') + net.earned('desktop')).toBe(record?.ownWork)
   })
 
-  it('catch a proven stranger that lies in the copy of their late chunk, though they sign nothing', () => {
+  it('expose a forged speculative copy by a proven worker although they sign nothing', () => {
     const net = new SimulatedNetwork(1, { platforms: [] })
     let runs = 0
     net.addWorker('laptop', { taskMs: () => (runs++ === 0 ? 20_000 : 100), slots: 2 })
@@ -56,7 +56,7 @@ describe('machines of the owner', () => {
     expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
   })
 
-  it('are not struck when the app gives different results each time: its owner is told', () => {
+  it('get no strike for a nondeterministic app, which is reported', () => {
     const net = network(['laptop', 'desktop'], [], true)
     net.submit(simulatedJob(ID, ADAPTIVE, 0n), 250)
     net.run(600_000)
@@ -65,7 +65,7 @@ describe('machines of the owner', () => {
     expect(record?.nondeterministic).toBeDefined()
   })
 
-  it('are not struck when only their results differ: its owner is told', () => {
+  it('get no strike for differing from the reference run, which is reported', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     net.addWorker('laptop', { taskMs: 10, bits: 'laptop' })
     net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: true })
@@ -76,7 +76,7 @@ describe('machines of the owner', () => {
     expect(record.checks.ownDiffered).toBeGreaterThan(0)
   })
 
-  it('have no more chunks at a time than the submitter wants', () => {
+  it('respect the parallelism limit', () => {
     const net = network(['laptop', 'desktop', 'server'])
     net.submit(simulatedJob(ID, { ...ADAPTIVE, parallel: 2 }), 40)
     let most = 0
@@ -88,7 +88,7 @@ describe('machines of the owner', () => {
     expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 
-  it('are alone at work where their owner wants no others, who are told why', () => {
+  it('get all work in own-only mode, with a reason for refusing others', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     for (const name of ['laptop', 'stranger']) net.addWorker(name, FAST)
     net.quiet(100)
@@ -104,14 +104,14 @@ describe('machines of the owner', () => {
     expect(net.coordinator.jobs.get('j-bbbbbbbbbbbbbbbb')?.record.reason?.text).toContain('nightshift join --new')
   })
 
-  it('run a chunk as often as the submitter says', () => {
+  it('respect an explicit replica count', () => {
     const net = network(['laptop', 'desktop'])
     net.submit(simulatedJob(ID, { replicas: 2 }), 20)
     net.run(600_000)
     expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: 40 })
   })
 
-  it('stand beside strangers, who are checked and paid as ever, and to whom they return when they are given away', () => {
+  it('work alongside paid untrusted workers and become untrusted on removal', () => {
     const net = network(['laptop'], ['stranger'])
     const before = purse(net)
     net.submit(simulatedJob(ID, ADAPTIVE), 60)
@@ -126,7 +126,7 @@ describe('machines of the owner', () => {
     expect(net.coordinator.jobs.get('j-bbbbbbbbbbbbbbbb')?.record.state).toBe('STALLED')
   })
 
-  it('are not believed once they are taken out, also for the chunks that they have by then', () => {
+  it('lose trust on removal, including for current leases', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     net.addWorker('thief', { taskMs: 5000, lies: true })
     net.quiet(100)
@@ -144,7 +144,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('lose the results that they have kept back until they are taken out', () => {
+  it('lose unrevealed results on removal', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     net.addWorker('thief', { ...FAST, lies: true })
     net.quiet(100)
@@ -163,7 +163,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it.each(['taken out', 'struck'])('undo no decided chunk with a late result once they are %s', how => {
+  it.each(['taken out', 'struck'])('cannot overturn a decided chunk with a late result once %s', how => {
     const net = new SimulatedNetwork(1, { platforms: [] })
     net.addWorker('thief', { ...FAST, lies: true })
     net.quiet(100)
@@ -187,7 +187,7 @@ describe('machines of the owner', () => {
     expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   })
 
-  it('are not believed for their leases after a start that names them no more', () => {
+  it('lose trust for their leases after a restart that no longer lists them', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     net.coordinator.ownMachines.add('thief')
     net.addWorker('thief', { taskMs: 5000, lies: true })
@@ -200,7 +200,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('keep no lease of a job with replicas after a start that names them no more', () => {
+  it('lose replicated leases after a restart that no longer lists them', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     for (const key of ['first', 'second']) {
       net.coordinator.ownMachines.add(key)
@@ -215,7 +215,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('lose a result that they have kept back when others have just decided its chunk', () => {
+  it('lose an unrevealed result of a just-decided chunk on removal', () => {
     const net = new SimulatedNetwork(1, { platforms: [] })
     net.coordinator.ownMachines.add('thief')
     net.addWorker('thief', { taskMs: 50, lies: true })
@@ -236,7 +236,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('lose the results whose files they are still sending when they are taken out', () => {
+  it('lose results that are still uploading on removal', () => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     net.coordinator.ownMachines.add('thief').add('laptop')
     net.addWorker('thief', { ...FAST, lies: true, sendsMs: 30_000 })
@@ -250,7 +250,7 @@ describe('machines of the owner', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it.each([ADAPTIVE, { replicas: 2 }])('lose a result that a comparator waits for when taken out: %o', config => {
+  it.each([ADAPTIVE, { replicas: 2 }])('lose a result awaiting comparison on removal: %o', config => {
     const net = new SimulatedNetwork(1, { ownOnly: true })
     net.coordinator.ownMachines.add('thief').add('laptop').add('desktop')
     net.addWorker('thief', { ...FAST, lies: true, sendsMs: 86_400_000 })
@@ -259,7 +259,7 @@ describe('machines of the owner', () => {
     net.onCoordinator = event => {
       const commit = event.kind === 'message' ? event.message.commit : undefined
       if (commit !== undefined && 'peer' in event && event.peer === 'thief') return void keptBack.push(event)
-      // it ends just as the copy of its chunk does
+      // It finishes at the same time as the speculative copy.
       if (commit?.attempt?.epoch === 2) keptBack.splice(0).forEach(handle)
       handle(event)
     }
@@ -273,7 +273,7 @@ describe('machines of the owner', () => {
     expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   })
 
-  it('count as keys of their host once they are taken out, though they stay connected', () => {
+  it('count as keys of one host after removal, without reconnecting', () => {
     const keys = ['first', 'second']
     const net = network([])
     for (const peer of keys) net.onCoordinator({ kind: 'own-machine', peer, isOwn: true })
@@ -285,7 +285,7 @@ describe('machines of the owner', () => {
     expect(keys.filter(peer => net.earned(peer) > 0n)).not.toEqual(keys)
   })
 
-  it('are the only ones whose price for an extra run counts in a private job', () => {
+  it('are the only workers awarded extra runs in a private job', () => {
     const net = network(['laptop'])
     net.addWorker('stranger', FAST)
     const handle = net.onCoordinator.bind(net)
@@ -301,7 +301,7 @@ describe('machines of the owner', () => {
     expect([...(net.coordinator.jobs.get(ID)?.extraAwards.keys() ?? [])]).toEqual(['laptop'])
   })
 
-  it('lose the price that they asked for an extra run when they are taken out, as it had no limit', () => {
+  it('lose their uncapped extra-run award on removal', () => {
     const net = network(['laptop'])
     const handle = net.onCoordinator.bind(net)
     const refusal = { reason: reason('CREDIT_LIMIT', 'it waits for its pay'), extraPrice: 500_000_000n }

@@ -6,8 +6,8 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-describe('a worker whose owner needs the machine', () => {
-  it('gives back what it has not begun, and gets the same chunks again when it goes on', () => {
+describe('a worker under owner rules', () => {
+  it('declines queued leases on pause and gets the chunks again on resume', () => {
     const network = new SimulatedNetwork(81, { platforms: [] })
     network.addWorker('w1', { taskMs: jobId => (jobId === ID ? 3000 : 60) })
     network.onWorker('w1', { kind: 'owner', news: { rules: rulesOf({ profile: 'always' }) } })
@@ -24,11 +24,11 @@ describe('a worker whose owner needs the machine', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', verified: 200 })
   })
 
-  // a stranger could fetch its results again and again for as long as that lasts
+  // Otherwise an untrusted peer could fetch its results repeatedly in that state.
   it.each([
     ['is paused', { kind: 'pause', release: false }, false],
     ['runs on battery', null, true]
-  ] as const)('has no traffic left beyond its quota also while it %s', (_, command, onBattery) => {
+  ] as const)('enforces its traffic quota while it %s', (_, command, onBattery) => {
     const network = new SimulatedNetwork(81)
     network.addWorker('w1', { taskMs: 60 })
     const rules = rulesOf({ traffic: { gib: 1, days: 30 } })
@@ -40,7 +40,7 @@ describe('a worker whose owner needs the machine', () => {
     expect([isOverAt(1.05), isOverAt(1.2)]).toEqual([false, true])
   })
 
-  it('may give back a chunk it had begun as often as it must: that is no failure of the chunk', () => {
+  it('may yield a running chunk repeatedly without failing it', () => {
     const network = new SimulatedNetwork(82, { platforms: [] })
     network.addWorker('w1', { taskMs: 4000 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -71,7 +71,7 @@ describe('a worker whose owner needs the machine', () => {
     expect(network.coordinator.reputations.get('w1')).toMatchObject({ strikes: [], failedJobs: [] })
   })
 
-  it('works again for a coordinator that was unwanted for a while', () => {
+  it('resumes work for a coordinator that is no longer denied', () => {
     const network = new SimulatedNetwork(83, { platforms: [] })
     network.addWorker('w1', { taskMs: 100 })
     network.run(1000)
@@ -90,31 +90,28 @@ describe('a worker whose owner needs the machine', () => {
   it.each([
     ['stays connected', false],
     ['comes back later', true]
-  ])(
-    'shows what it is bound to, and is paid, for a coordinator its owner wants no more work of, when it %s',
-    (_, comesBack) => {
-      const network = new SimulatedNetwork(84, { platforms: [] })
-      network.addWorker('w1', { taskMs: 3000, operator: 'a' })
-      network.addWorker('w2', { taskMs: 9000, operator: 'b' })
-      // two are compared, so the first one's result is not asked for before the second one's is there
-      network.submit(simulatedJob(ID, { replicas: 2 }), 4)
-      const { state } = network.workers.get('w1') ?? {}
-      const states = (): readonly string[] => [...(state?.attempts.values() ?? [])].map(attempt => attempt.state)
-      for (let i = 0; i < 200 && !states().includes('COMMITTED'); i++) network.run(50)
-      expect(states()).toContain('COMMITTED')
-      network.onWorker('w1', {
-        kind: 'owner',
-        news: { rules: rulesOf({ profile: 'always', coordinators: { deny: ['coordinator'] } }) }
-      })
-      expect(states()).not.toContain('QUEUED')
-      const begun = states().length
-      if (comesBack) network.reconnect('w1')
-      // whoever else the job needs to be compared with
-      network.addWorker('w3', { taskMs: 3000, operator: 'c' })
-      network.run(100_000)
-      expect(network.coordinator.workers.get('w1')?.rejection?.code).toBe('OWNER_DENIES')
-      expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', verified: 4 })
-      expect(state?.earnings.get('coordinator')?.accepted).toBe(begun)
-    }
-  )
+  ])('reveals committed results to a newly denied coordinator and is paid when it %s', (_, comesBack) => {
+    const network = new SimulatedNetwork(84, { platforms: [] })
+    network.addWorker('w1', { taskMs: 3000, operator: 'a' })
+    network.addWorker('w2', { taskMs: 9000, operator: 'b' })
+    // With two replicas, the first reveal waits for the second commitment.
+    network.submit(simulatedJob(ID, { replicas: 2 }), 4)
+    const { state } = network.workers.get('w1') ?? {}
+    const states = (): readonly string[] => [...(state?.attempts.values() ?? [])].map(attempt => attempt.state)
+    for (let i = 0; i < 200 && !states().includes('COMMITTED'); i++) network.run(50)
+    expect(states()).toContain('COMMITTED')
+    network.onWorker('w1', {
+      kind: 'owner',
+      news: { rules: rulesOf({ profile: 'always', coordinators: { deny: ['coordinator'] } }) }
+    })
+    expect(states()).not.toContain('QUEUED')
+    const begun = states().length
+    if (comesBack) network.reconnect('w1')
+    // The job needs another worker for its second replica.
+    network.addWorker('w3', { taskMs: 3000, operator: 'c' })
+    network.run(100_000)
+    expect(network.coordinator.workers.get('w1')?.rejection?.code).toBe('OWNER_DENIES')
+    expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', verified: 4 })
+    expect(state?.earnings.get('coordinator')?.accepted).toBe(begun)
+  })
 })

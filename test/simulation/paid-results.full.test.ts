@@ -10,7 +10,7 @@ import { readReceipt, receiptOf } from './receipt.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNK_COUNT = 160
 
-/** Three proven workers. One has a single lie paid, and lies always from its 21st task on, so that it is caught. */
+/** Three proven workers. One is paid for a wrong result, then cheats on every task after its 21st and is detected. */
 function paidLie(): { readonly net: SimulatedNetwork; readonly record: JobRecord } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
@@ -34,7 +34,7 @@ function paidLie(): { readonly net: SimulatedNetwork; readonly record: JobRecord
   return { net, record }
 }
 
-/** Holds back the chunks that were read from the store, until the returned function is called. */
+/** Delays `paid-read` events until the returned function is called. */
 function holdReads(net: SimulatedNetwork): () => void {
   const handle = net.onCoordinator.bind(net)
   const held: CoordinatorEvent[] = []
@@ -48,8 +48,8 @@ function holdReads(net: SimulatedNetwork): () => void {
   }
 }
 
-describe('a worker that is caught after its pay', () => {
-  it('has its results decided again, keeps its pay, and the receipt accounts for both', async () => {
+describe('a worker penalized after payment', () => {
+  it('has its results re-verified but keeps its pay, and the receipt records both', async () => {
     const { net, record } = paidLie()
     const earned = net.earned('liar')
     net.run(600_000)
@@ -62,7 +62,7 @@ describe('a worker that is caught after its pay', () => {
     expect(chunks.filter(({ revoked }) => revoked !== undefined).length).toBeGreaterThan(5)
   })
 
-  it('loses no result that a proven worker gave too', () => {
+  it('loses no result confirmed by a proven worker', () => {
     const { net } = paidLie()
     const stored = () =>
       net.written().flatMap(({ key, value = '' }) => (key.startsWith('chunk/') ? [CHUNKS.decode(value)] : []))
@@ -85,7 +85,7 @@ describe('a worker that is caught after its pay', () => {
     expect(ofTwin.filter(({ revoked }) => revoked !== undefined)).toEqual([])
   })
 
-  it('keeps the job from its end until its results were looked at', () => {
+  it('blocks job completion until its results are reviewed', () => {
     const { net, record } = paidLie()
     const release = holdReads(net)
     net.run(600_000)
@@ -96,7 +96,7 @@ describe('a worker that is caught after its pay', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it.each(['before', 'after'])('is not forgotten by a job that fails %s they begin again', async when => {
+  it.each(['before', 'after'])('is still re-verified if the job fails %s its chunks restart', async when => {
     const { net, record } = paidLie()
     const release = when === 'before' ? holdReads(net) : undefined
     net.run(
@@ -115,23 +115,26 @@ describe('a worker that is caught after its pay', () => {
   })
 })
 
-it.each([true, false])('a lie of a key that left is found when the next of its host is caught, paid: %s', isPaid => {
-  const net = new SimulatedNetwork(1, { unchecked: true })
-  const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
-  const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
-  for (const name of ['w0', 'w1', 'first', 'next'])
-    net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
-  for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 2000 })
-  net.addWorker('first', { taskMs: 2000, network: 'one', lies: ({ ran }) => ran === 3 })
-  net.quiet(500)
-  net.submit(record, CHUNK_COUNT)
-  net.run(25_000)
-  net.onWorker('first', { kind: 'drain' })
-  net.run(20_000)
-  if (isPaid) net.onCoordinator({ kind: 'message', peer: 'first', message: { settleRequest: {} } })
-  const states = net.wrong(ID).map(index => net.coordinator.jobs.get(ID)?.chunks[index]?.state)
-  expect(states).toEqual([isPaid ? 'DECIDED' : 'VERIFIED'])
-  net.addWorker('next', { taskMs: 2000, network: 'one', lies: ({ epoch }) => epoch === 1 })
-  net.run(600_000)
-  expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
-})
+it.each([true, false])(
+  'revokes the wrong result of a departed key when a sibling key is penalized (paid: %s)',
+  isPaid => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
+    const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
+    for (const name of ['w0', 'w1', 'first', 'next'])
+      net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
+    for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 2000 })
+    net.addWorker('first', { taskMs: 2000, network: 'one', lies: ({ ran }) => ran === 3 })
+    net.quiet(500)
+    net.submit(record, CHUNK_COUNT)
+    net.run(25_000)
+    net.onWorker('first', { kind: 'drain' })
+    net.run(20_000)
+    if (isPaid) net.onCoordinator({ kind: 'message', peer: 'first', message: { settleRequest: {} } })
+    const states = net.wrong(ID).map(index => net.coordinator.jobs.get(ID)?.chunks[index]?.state)
+    expect(states).toEqual([isPaid ? 'DECIDED' : 'VERIFIED'])
+    net.addWorker('next', { taskMs: 2000, network: 'one', lies: ({ epoch }) => epoch === 1 })
+    net.run(600_000)
+    expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
+  }
+)

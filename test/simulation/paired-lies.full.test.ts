@@ -10,18 +10,19 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNK_COUNT = 200
 
 interface Plot {
-  /** the app has a comparator, and the files of a lie stay away when that asks for them */
+  /** The app has a comparator, from which forged files are withheld. */
   readonly withholds?: boolean
   readonly asksForPay?: boolean
-  /** the first accomplice keeps its copies and lies too, so that the other only ever checks */
+  /** The first accomplice also forges its speculative copies, so the second only verifies. */
   readonly areThree?: boolean
-  /** the two have lost their passes in another job when their first check fails */
+  /** Both have lost their passes in another job by the time their first check fails. */
   readonly areUnproven?: boolean
 }
 
 /**
- * Three proven hosts of ten. One sits on its chunks until an accomplice has a copy, so that its lies are shown outside
- * of any batch, all at once. The accomplice gives the copy back, and confirms the lies that it is drawn to check.
+ * Three proven colluders of ten. One stalls its chunks until an accomplice has a speculative copy, so its wrong
+ * results are revealed together, outside any batch. The accomplice declines the copy and confirms the results that it
+ * is drawn to verify.
  */
 function pairedLies({
   withholds = false,
@@ -71,7 +72,7 @@ function pairedLies({
 }
 
 it.each<Plot>([{}, { asksForPay: true }, { withholds: true }, { withholds: true, asksForPay: true }])(
-  'lies that an accomplice has confirmed go when their worker fails other checks: %j',
+  'revokes forgeries confirmed by an accomplice when their worker fails other checks: %j',
   plot => {
     const net = pairedLies(plot)
     expect(net.wrong(ID)).toEqual([])
@@ -80,7 +81,7 @@ it.each<Plot>([{}, { asksForPay: true }, { withholds: true }, { withholds: true,
 )
 
 it.each<Plot>([{}, { asksForPay: true }, { areUnproven: true }])(
-  'lies of three go when two of them keep their files back at other checks: %j',
+  'revokes forgeries of three colluders when two withhold files in other checks: %j',
   plot => {
     const net = pairedLies({ ...plot, withholds: true, areThree: true })
     expect(net.wrong(ID)).toEqual([])

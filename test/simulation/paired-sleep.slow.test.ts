@@ -17,14 +17,14 @@ function secondsPaid(net: SimulatedNetwork, replicas: number, chunkCount: number
   return Number(record.spent) / UNITS_PER_SECOND
 }
 
-it.each([2, 3])('two hosts that sleep on the same chunks are not paid for that, with %i replicas', replicas => {
+it.each([2, 3])('two colluders are not paid for inflated run times with %i replicas', replicas => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (const name of HONEST) net.addWorker(name, { taskMs: 1000, slots: 1, network: name })
   for (const name of ACCOMPLICES) net.addWorker(name, { taskMs: 25_000, slots: 40, cores: 40, network: name })
   expect(secondsPaid(net, replicas, 100)).toBeLessThan(4 * replicas * 100)
 })
 
-it('a chunk that takes all its workers much longer than others is paid in full', () => {
+it('a chunk that is slow on all its workers is paid in full', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const hasLong = (name: string): boolean =>
     openAttempts(net.coordinator.jobs.get(ID)?.chunks[19] ?? { attempts: [] }).some(({ worker }) => worker === name)

@@ -16,7 +16,7 @@ function addHosts(net: SimulatedNetwork, name: string, count: number, behaviour:
   for (let i = 0; i < count; i++) net.addWorker(`${name}${i}`, { ...behaviour, slots: 1, network: `${name}${i}` })
 }
 
-/** A job of one chunk, where three hosts of ten cheat and keep all but a few others busy. */
+/** A one-chunk job in which three colluders of ten keep all but `free` honest hosts busy. */
 function attacked(seed: number, free: number) {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   addHosts(net, 'x', 3, { taskMs: 10, lies: true, coalition: 'x', priceLevel: 1 })
@@ -26,7 +26,7 @@ function attacked(seed: number, free: number) {
   net.quiet(100)
   const record = simulatedJob(ID, CONFIG, BUDGET)
   net.submit(record, 1)
-  // as in the middle of a job: all have shown how long a chunk takes
+  // As in mid-job, every host has a known chunk duration.
   for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.hostMs.set(host, 100)
   return { net, record }
 }
@@ -37,13 +37,13 @@ function endsWrong(seed: number, free: number): boolean {
   return record.state === 'COMPLETED' && net.wrong(ID).length > 0
 }
 
-it.each([0, 1])('liars that keep all but %i of the others busy do not check themselves more than by lot', free => {
+it.each([0, 1])('keeping all but %i honest hosts busy does not improve the odds of colluders', free => {
   const seeds = Array.from({ length: 30 }, (_, i) => i + 1)
-  // the first lot falls on an accomplice in two jobs of nine
+  // The first draw selects an accomplice in 2 of 9 jobs.
   expect(seeds.filter(seed => endsWrong(seed, free)).length).toBeLessThanOrEqual(9)
 })
 
-it('hosts that were passed over are not forgotten in a break, after which the liars are back first', () => {
+it('remembers skipped verifiers across an outage after which colluders reconnect first', () => {
   const { net, record } = attacked(1, 0)
   const isChecked = ({ chunks: [chunk] }: Job): boolean => chunk !== undefined && revealedAttempts(chunk).length > 1
   net.run(40_000, isChecked)
@@ -54,7 +54,7 @@ it('hosts that were passed over are not forgotten in a break, after which the li
   expect([net.wrong(ID), record.reason?.code]).toEqual([[], 'TOO_FEW_WORKERS'])
 })
 
-it('an honest job does not pay for busy hosts while half of the hosts deliver', () => {
+it('busy hosts cause no extra runs while half of the hosts deliver', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   addHosts(net, 'free', 10, { taskMs: 2000 })
   addHosts(net, 'busy', 10, { taskMs: 30_000, claimsMs: 2000 })
@@ -63,11 +63,11 @@ it('an honest job does not pay for busy hosts while half of the hosts deliver', 
   net.submit(record, 60)
   net.run(600_000)
   expect(record.state).toEqual('COMPLETED')
-  // five runs for each chunk of twenty newcomers, and a few copies
+  // Five runs per chunk among twenty unproven hosts, plus a few speculative copies.
   expect(record.executions).toBeLessThan(6 * 60)
 })
 
-it('honest jobs do not pay for the hosts that they keep busy for each other', () => {
+it('honest jobs that compete for hosts cause no extra runs', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   addHosts(net, 'w', 10, { taskMs: 1000 })
   proveAll(net)
@@ -79,7 +79,7 @@ it('honest jobs do not pay for the hosts that they keep busy for each other', ()
   expect(records.map(({ executions }) => executions)).toEqual([120, 120, 120])
 })
 
-/** Ten hosts, of which liars keep the honest ones busy, but for those that are `away` with another job. */
+/** Ten hosts. Colluders keep the honest ones busy, except those that are `away` on another job. */
 function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }) {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
@@ -120,13 +120,13 @@ function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }
 
 it.each([
   ['until their accomplice has the check', 2, {}],
-  ['for a single lot', 10, {}],
+  ['for a single draw', 10, {}],
   ['beside those that work on another job', 1, { accomplices: 2, away: 4, chunks: 24 }]
-])('no lie counts where liars keep the others busy just %s', (_, seed, hosts) => {
+])('accepts no wrong result when colluders keep honest hosts busy only %s', (_, seed, hosts) => {
   expect(heldUpAtTheLot(seed, hosts)).toEqual(['COMPLETED', true, 0])
 })
 
-/** True when a lie in the last chunks of a job counts, while two accomplices and `free` of seven others check it. */
+/** Whether a forgery near the end of a job is accepted, with two accomplices and `free` of seven honest verifiers. */
 function lastLieCounts(seed: number, free: number, busyWith: 'the liars' | 'another job'): boolean {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
@@ -157,13 +157,13 @@ function lastLieCounts(seed: number, free: number, busyWith: 'the liars' | 'anot
 it.each([
   ['the liars', 0],
   ['another job', 1]
-] as const)('hosts without a run of the job that are busy with %s leave liars two lots', (busyWith, free) => {
+] as const)('colluders get at most two draws when hosts without a lease are busy with %s', (busyWith, free) => {
   const seeds = Array.from({ length: 24 }, (_, i) => i + 1)
-  // one of the first two lots falls on an accomplice in five jobs of twelve
+  // One of the first two draws selects an accomplice in 5 of 12 jobs.
   expect(seeds.filter(seed => lastLieCounts(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
 })
 
-it('a host that only ends the run that it had when a check was leased does not count as delivering', () => {
+it('finishing only a run that predates the check does not count as delivering', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
   addHosts(net, 'w', 10, { taskMs: 1000 })

@@ -5,7 +5,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-it.each([1, 2])('three liars of ten do not outvote one host while the leases of six run out (seed %i)', seed => {
+it.each([1, 2])('three colluders of ten cannot outvote one host while the leases of six expire (seed %i)', seed => {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const until = net.now + 90_000
   for (let i = 0; i < 10; i++) {
@@ -33,11 +33,11 @@ it.each([1, 2])('three liars of ten do not outvote one host while the leases of 
 it.each([
   ['wait for their pay', false],
   ['have rejected the coordinator for its debts', true]
-])('two proven liars of seven do not win against two newcomers while three %s', (_, rejects) => {
+])('two proven colluders of seven cannot beat two unproven hosts while three %s', (_, rejects) => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 90_000_000_000n, { determinism: 'class' })
   const attemptsOf = (chunk: number) => net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts ?? []
-  // no lucky audit lets such a lie through
+  // A lucky audit cannot pass such a result.
   const lies = ({ chunk }: { chunk: number }): boolean => attemptsOf(chunk).some(({ worker }) => worker[0] === 'w')
   const usual = { taskMs: 1000, slots: 1, numericClass: 'k' }
   for (const name of ['x0', 'x1']) net.addWorker(name, { ...usual, network: name, lies, coalition: 'x' })

@@ -29,7 +29,7 @@ function networkOf(workers: Readonly<Record<string, { taskMs: number; priceLevel
   return network
 }
 
-/** A job that was planned, and then submitted, after one of the same app has shown that chunks take 200 ms. */
+/** Plans and submits a job after an earlier job of the same app measured 200 ms per chunk. */
 function afterAnother(estimate: number): { readonly network: SimulatedNetwork; readonly planned: JobPlan } {
   const config = { replicas: 2, estimate }
   const network = networkOf({ w1: { taskMs: 200 }, w2: { taskMs: 200 }, w3: { taskMs: 200 } })
@@ -42,7 +42,7 @@ function afterAnother(estimate: number): { readonly network: SimulatedNetwork; r
 }
 
 describe('a plan', () => {
-  it('prices a job from live offers, and changes nothing', () => {
+  it('prices a job from live offers without side effects', () => {
     const network = networkOf({
       w1: { taskMs: 100 },
       w2: { taskMs: 100, priceLevel: 2000 },
@@ -65,7 +65,7 @@ describe('a plan', () => {
     expect(network.coordinator.jobs.size).toBe(0)
   })
 
-  it('comes true: price and time of a job as planned on what was measured', () => {
+  it('predicts price and duration from measurements', () => {
     const { network, planned } = afterAnother(0.2)
     const start = network.now
     network.run(600_000)
@@ -80,7 +80,7 @@ describe('a plan', () => {
     )
   })
 
-  it('prices a job by the time that chunks of earlier jobs took, whatever its submitter guesses', () => {
+  it('prefers measured durations to the estimate of the submitter', () => {
     const { network, planned } = afterAnother(1)
     network.run(600_000)
     const spent = network.coordinator.jobs.get(PLANNED)?.record.spent ?? 0n
@@ -89,7 +89,7 @@ describe('a plan', () => {
     expect(Number(spent) / Number(parseByc(planned.price.total.typical))).toBeCloseTo(1, 0)
   })
 
-  it('counts the checks that strangers need, and fewer once workers are proven', () => {
+  it('includes verification overhead, which falls as workers become proven', () => {
     const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 }, w3: { taskMs: 100 } })
     const strangers = { confidence: 99 }
     const config = { ...strangers, replicas: undefined } as never
@@ -100,7 +100,7 @@ describe('a plan', () => {
     expect(plan(network, { replicas: 3 }).executions.typical).toBe(3)
   })
 
-  it('says exactly what is missing when nobody matches, with the best that is offered, and what to do', () => {
+  it('reports the unmet requirement, the best offer and a remedy if no worker matches', () => {
     const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 } })
     const { placed, missing, eta } = plan(network, { replicas: 1 }, 10, {
       device_requirements: { min_memory: 16, min_cpu: 2 }

@@ -14,7 +14,7 @@ const OTHER = 'j-bbbbbbbbbbbbbbbb'
 const BUDGET = 400_000_000_000n
 const CONFIG = { replicas: undefined, estimate: 30, taskTimeout: 60 }
 
-/** Ten hosts, of which two are quick and cheat together. The coordinator cannot run the app. */
+/** Ten hosts, two of them fast colluders, and no reference runs. */
 function pool(proven: readonly string[], trusted: readonly string[] = []): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true, trusted })
   const apps = { [appClass(simulatedJob(ID).spec.app)]: { passes: 20, at: net.now } }
@@ -32,7 +32,7 @@ function auditors({ chunks, secondWorkers }: Job): readonly (string | undefined)
     .map(({ index, attempts }) => attempts[1]?.worker ?? secondWorkers.get(index)?.peer)
 }
 
-it('a few proven hosts do not audit each other while the trusted machine works on another job', () => {
+it('a few proven hosts do not audit each other while the trusted worker is busy', () => {
   const net = pool(['x0', 'x1'], ['own'])
   net.addWorker('own', { taskMs: 50_000, slots: 1 })
   net.quiet(300)
@@ -46,7 +46,7 @@ it('a few proven hosts do not audit each other while the trusted machine works o
 })
 
 it.each(['work on another job', 'are of another numeric class'])(
-  'a few proven hosts do not audit each other where those that make them half of the hosts %s',
+  'a few proven hosts do not audit each other when the other proven hosts %s',
   where => {
     const isByClass = where.includes('class')
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
@@ -71,7 +71,7 @@ it.each(['work on another job', 'are of another numeric class'])(
   }
 )
 
-it('proven hosts that are too dear do not make half of the hosts proven while a round asks them again', () => {
+it('expensive proven hosts do not count towards the proven half while rebidding', () => {
   const dear = ['p0', 'p1', 'p2', 'p3', 'p4', 'p5']
   const net = pool(['x0', 'x1', ...dear])
   for (const name of dear) net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
@@ -85,7 +85,7 @@ it('proven hosts that are too dear do not make half of the hosts proven while a 
   expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })
 
-/** The audits that wait for honest hosts, before and after something happens. */
+/** The audits assigned to honest hosts, before and after an event. */
 function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwork) => void) {
   const net = pool(['x0', 'x1', ...proven])
   net.quiet(300)
@@ -98,7 +98,7 @@ function honestAuditors(proven: readonly string[], happens: (net: SimulatedNetwo
   return { before, after: honest() }
 }
 
-it('a liar has no new lots drawn by making half of the hosts proven and not in turns', () => {
+it('toggling whether half of the hosts are proven causes no redraw', () => {
   const { before, after } = honestAuditors(['w0', 'w1', 'w2'], net => {
     net.onCoordinator({ kind: 'message', peer: 'x1', message: { drain: {} } })
     net.quiet(300)
@@ -106,12 +106,12 @@ it('a liar has no new lots drawn by making half of the hosts proven and not in t
   expect(after).toEqual(before)
 })
 
-it('a liar has no new lots drawn by waiting until a check is kept for proven hosts no longer', () => {
+it('expiry of the reservation for proven verifiers causes no redraw', () => {
   const { before, after } = honestAuditors(['w0', 'w1', 'w2', 'w3', 'w4', 'w5', 'w6', 'w7'], net => net.quiet(12_000))
   expect(after).toEqual(before)
 })
 
-it.each(['are too dear', 'have to pause'])('a few proven hosts are not half of the hosts where others %s', why => {
+it.each(['are too dear', 'have to pause'])('a few proven hosts do not count as half when the others %s', why => {
   const away = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
   const net = pool(['x0', 'x1'])
   if (why === 'are too dear')
@@ -127,7 +127,7 @@ it.each(['are too dear', 'have to pause'])('a few proven hosts are not half of t
   expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })
 
-it('quick liars do not say how long a check is waited for where many hosts are left out', () => {
+it('fast attackers cannot shorten the verifier timeout when many hosts are excluded', () => {
   const net = pool(['x0', 'x1'])
   for (const name of ['w0', 'w1', 'w2', 'w3', 'w4'])
     net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })

@@ -6,7 +6,7 @@ import { runCell } from './verification/cell.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-/** Wrong results after so long, where three hosts of ten make theirs up at once and give any credit. */
+/** Wrong results accepted after `ms`, when 30% of hosts forge instantly and extend unlimited credit. */
 function lies({ hosts, cores, ms }: { readonly hosts: number; readonly cores: number; readonly ms: number }): number {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < hosts; i++) {
@@ -23,16 +23,16 @@ function lies({ hosts, cores, ms }: { readonly hosts: number; readonly cores: nu
   return net.wrong(ID).length
 }
 
-describe('a coalition that lies at once has at most one chunk of a hundred', () => {
-  it('among more hosts than a job keeps durations', () => {
+describe('a coalition that forges instantly wins at most one chunk in a hundred', () => {
+  it('with more hosts than a job keeps duration samples', () => {
     expect(lies({ hosts: 50, cores: 1, ms: 20_000 })).toBeLessThanOrEqual(3)
   })
 
-  it('where one chunk uses up the credit of all others', () => {
+  it('when one chunk exhausts the credit of every honest host', () => {
     expect(lies({ hosts: 20, cores: 48, ms: 300_000 })).toBeLessThanOrEqual(3)
   })
 
-  it('where those that are banned come back from other hosts, until they have shown most times', () => {
+  it('when banned attackers return from new hosts until they dominate the duration samples', () => {
     const cell = { attack: 'quick coalition', share: 0.3, workers: 20, chunksEach: 3, proven: false } as const
     expect(runCell({ ...cell, coreHours: 1.1 }, 1)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
   }, 300_000)

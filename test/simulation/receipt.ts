@@ -26,7 +26,7 @@ function storeOf(network: SimulatedNetwork): Pick<Store, 'get' | 'range'> {
   }
 }
 
-/** What a receipt says, which must hold. */
+/** Parses and verifies a job receipt. Throws if it is invalid. */
 export function readReceipt(text: string): {
   readonly statement: JobStatement
   readonly chunks: readonly ChunkLine[]
@@ -41,6 +41,6 @@ export function readReceipt(text: string): {
   for (const line of text.split('\n').slice(0, -1)) check.line(line)
   const [problem] = check.end().named
   if (problem !== undefined) throw new Error(`${problem.where}: ${problem.what}`)
-  if (check.job?.statement === undefined) throw new Error('it is no receipt of a job')
+  if (check.job?.statement === undefined) throw new Error('not a job receipt')
   return { statement: check.job.statement, chunks, apps: check.job.apps }
 }

@@ -5,7 +5,7 @@ import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-it('the reason that a stranger gives for not bidding has no results of others taken back', () => {
+it('an untrusted no-bid reason does not recall the results of other workers', () => {
   const net = new SimulatedNetwork(1)
   const onWorker = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
@@ -18,7 +18,7 @@ it('the reason that a stranger gives for not bidding has no results of others ta
   net.quiet(500)
   net.submit(simulatedJob(ID, { replicas: undefined }), 4)
   const results = () => net.coordinator.jobs.get(ID)?.chunks.flatMap(chunk => attemptsIn(chunk, 'COMMITTED')) ?? []
-  // one has a result, and none is left to check it
+  // One worker has a result, and no verifier remains.
   net.quiet(200)
   net.workers.delete('w1')
   net.onCoordinator({ kind: 'peer-down', peer: 'w1' })
@@ -27,7 +27,7 @@ it('the reason that a stranger gives for not bidding has no results of others ta
   expect(results()).not.toEqual([])
 })
 
-it.each(['offer', 'refusal'])('strangers that a job is not for do not stop it by asking for pay: %s', kind => {
+it.each(['offer', 'refusal'])('ineligible workers cannot stall a job by claiming to await payment: %s', kind => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   const onCoordinator = net.onCoordinator.bind(net)
   const reason = { code: 'CREDIT_LIMIT', text: 'it waits for its pay' }
@@ -46,17 +46,20 @@ it.each(['offer', 'refusal'])('strangers that a job is not for do not stop it by
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
 
-it.each(['PURSE_EMPTY', 'MONTHLY_LIMIT', 'BUDGET_EXHAUSTED', 'made up'])('no stranger has a job stall as %s', code => {
-  const net = new SimulatedNetwork(1)
-  const onCoordinator = net.onCoordinator.bind(net)
-  net.onCoordinator = event => {
-    if (event.kind !== 'message' || event.message.bid === undefined) return onCoordinator(event)
-    const noBid = { jobId: ID, round: event.message.bid.round, reason: { code, text: 'no' } }
-    onCoordinator({ ...event, message: { noBid } })
+it.each(['PURSE_EMPTY', 'MONTHLY_LIMIT', 'BUDGET_EXHAUSTED', 'made up'])(
+  'an untrusted worker cannot set the stall reason to %s',
+  code => {
+    const net = new SimulatedNetwork(1)
+    const onCoordinator = net.onCoordinator.bind(net)
+    net.onCoordinator = event => {
+      if (event.kind !== 'message' || event.message.bid === undefined) return onCoordinator(event)
+      const noBid = { jobId: ID, round: event.message.bid.round, reason: { code, text: 'no' } }
+      onCoordinator({ ...event, message: { noBid } })
+    }
+    net.addWorker('stranger', { taskMs: 1000, slots: 1 })
+    net.quiet(500)
+    net.submit(simulatedJob(ID, { replicas: 1 }), 4)
+    net.quiet(10_000)
+    expect(net.coordinator.jobs.get(ID)?.record.reason).toEqual({ code: 'NO_MATCHING_WORKER', text: 'no bid fits: no' })
   }
-  net.addWorker('stranger', { taskMs: 1000, slots: 1 })
-  net.quiet(500)
-  net.submit(simulatedJob(ID, { replicas: 1 }), 4)
-  net.quiet(10_000)
-  expect(net.coordinator.jobs.get(ID)?.record.reason).toEqual({ code: 'NO_MATCHING_WORKER', text: 'no bid fits: no' })
-})
+)

@@ -10,8 +10,8 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const DAY_MS = 86_400_000
 
-describe('a job that is removed', () => {
-  it('must have ended, and leaves the ledger as it is', () => {
+describe('job removal', () => {
+  it('requires an ended job and leaves the ledger unchanged', () => {
     const network = new SimulatedNetwork(51)
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)
     expect(() => network.onCoordinator({ kind: 'remove', jobId: ID })).toThrow(/only a job that has ended/)
@@ -28,7 +28,7 @@ describe('a job that is removed', () => {
     expect(() => checkBalances(ledger.accounts(), ledger.holds())).not.toThrow()
   })
 
-  it('keeps no chunks where it has failed, as requests that wait may have it for long', () => {
+  it('frees the chunks of a failed job that pending requests may still reference', () => {
     const network = new SimulatedNetwork(54)
     network.submit(simulatedJob(ID), 3)
     network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_DISK', message: 'full' } })
@@ -38,7 +38,7 @@ describe('a job that is removed', () => {
     expect(job?.chunks).toEqual([])
   })
 
-  it('leaves its id to no other: a worker would take the pay for that one for what it had before', async () => {
+  it('does not free the ID, since workers would take new payments for duplicates', async () => {
     const network = new SimulatedNetwork(53)
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)
@@ -49,7 +49,7 @@ describe('a job that is removed', () => {
     await expect(requireUnusedId(io, ID)).rejects.toThrow(/cannot be used again/)
   })
 
-  it('goes by itself when its time is over, once its receipt is made', () => {
+  it('is automatic after the retention period, once the receipt exists', () => {
     const network = new SimulatedNetwork(52, { keepJobsMs: 30 * DAY_MS })
     network.addWorker('w1', { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)

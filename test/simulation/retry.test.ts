@@ -13,7 +13,7 @@ import { readReceipt, receiptOf } from './receipt.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-/** The coordinator as it starts again from what is on its disk. */
+/** The coordinator state after a restart from disk. */
 async function reloaded(network: SimulatedNetwork): Promise<CoordinatorState> {
   const { signer, bootId, config } = network.coordinator
   const store = await openPlainStore(join(await folder(), 'state'))
@@ -25,8 +25,8 @@ async function reloaded(network: SimulatedNetwork): Promise<CoordinatorState> {
   }
 }
 
-describe('a job that ran out of time', () => {
-  it('has its whole time again when it is retried, also after a restart', () => {
+describe('a timed-out job', () => {
+  it('gets a fresh, persisted timeout on retry', () => {
     const network = new SimulatedNetwork(31)
     network.submit(simulatedJob(ID, { replicas: 1, jobTimeout: 20 }), 3)
     network.run(60_000)
@@ -43,8 +43,8 @@ describe('a job that ran out of time', () => {
   })
 })
 
-describe('a job with chunks that failed', () => {
-  it('runs only these again when it is retried', () => {
+describe('a job with failed chunks', () => {
+  it('reruns only those chunks on retry', () => {
     const network = new SimulatedNetwork(33, { platforms: [] })
     network.addWorker('w1', { taskMs: 100, failsWith: 'app', failures: 1, failsOn: 9 })
     network.addWorker('w2', { taskMs: 100, failsWith: 'app', failures: 1, failsOn: 9 })
@@ -61,7 +61,7 @@ describe('a job with chunks that failed', () => {
     expect(network.executions.get(`${ID}/9`)).toBe(3)
   })
 
-  it('keeps what is done when a mended app runs the rest, and its receipt says which app gave which result', async () => {
+  it('keeps finished chunks on retry with a fixed app and attributes each result in the receipt', async () => {
     const network = new SimulatedNetwork(34, { platforms: [] })
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 100, failsWith: 'app', failures: 1, failsOn: 9 })
     const record = simulatedJob(ID, { replicas: 1 })
@@ -71,7 +71,7 @@ describe('a job with chunks that failed', () => {
     const mended = { ...app, hash: 'c'.repeat(64), manifest: { ...app.manifest, version: '1.1' } }
     const task = taskRef({ ...record, spec: { ...record.spec, app: mended } }, 10)
     network.onCoordinator({ kind: 'retry', jobId: ID, mended: { app: mended, params: {}, task } })
-    // killed at once, it goes on with the mended app
+    // After an immediate crash it resumes with the fixed app.
     const again = (await reloaded(network)).jobs.get(ID)
     expect(again).toMatchObject({ record: { state: 'RUNNING', spec: { app: mended } }, task: { ref: task } })
     expect(again?.chunks.filter(({ state }) => state === 'DECIDED')).toHaveLength(9)
@@ -85,13 +85,13 @@ describe('a job with chunks that failed', () => {
     expect(() => readReceipt(changed)).toThrow(/chunk 9: the attestation of worker w\d does not hold/)
   })
 
-  it('strikes no worker for a mended app that was checked before the job had its chunks', () => {
+  it('rejects a replacement app validated before partitioning, without striking workers', () => {
     const network = new SimulatedNetwork(37, { platforms: [] })
     const record = simulatedJob(ID, { replicas: 1 })
     network.submit(record, 3)
     network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'late' } })
     const { app } = record.spec
-    // workers would run the task from before, and sign for other parameters than the job has
+    // Workers would run the old task and attest to parameters other than the job's.
     const mended = { app: { ...app, hash: 'c'.repeat(64) }, params: { other: 1 } }
     expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, mended })).toThrow(/has changed/)
     network.onCoordinator({ kind: 'retry', jobId: ID })
@@ -100,7 +100,7 @@ describe('a job with chunks that failed', () => {
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
   })
 
-  it('keeps no image of an app that is replaced without a result: its user could add any number', () => {
+  it('drops the image of a replaced app without results, so images cannot accumulate', () => {
     const network = new SimulatedNetwork(38, { platforms: [] })
     const record = simulatedJob(ID, { replicas: 1 })
     network.submit(record, 3)
@@ -113,7 +113,7 @@ describe('a job with chunks that failed', () => {
     }
   })
 
-  it('refuses a mended app when all of its chunks are done', () => {
+  it('rejects a replacement app when all chunks are done', () => {
     const network = new SimulatedNetwork(35)
     network.addWorker('w1', { taskMs: 100 })
     const record = simulatedJob(ID, { replicas: 1 })
@@ -126,7 +126,7 @@ describe('a job with chunks that failed', () => {
   })
 })
 
-it('a long list of result files is written once, not with its chunk each time, and there again after a restart', async () => {
+it('stores a long result list once, apart from its chunk, and restores it after a restart', async () => {
   const written: string[] = []
   const onBatch = (writes: readonly Write[]): void => {
     for (const { key, value = '' } of writes) if (value.includes('out-999.bin')) written.push(key)

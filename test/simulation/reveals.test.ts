@@ -7,13 +7,13 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const GIB = 1024 ** 3
 
-describe('what a worker shows', () => {
+describe('a reveal', () => {
   it.each<[string, RegExp, (files: readonly FileRef[]) => readonly FileRef[]]>([
-    ['leaves its folder', /unsafe path/, files => files.map(file => ({ ...file, path: '../../etc/passwd' }))],
+    ['escapes its directory', /unsafe path/, files => files.map(file => ({ ...file, path: '../../etc/passwd' }))],
     ['is an absolute path', /unsafe path/, files => files.map(file => ({ ...file, path: '/etc/passwd' }))],
     ['is listed twice', /twice/, files => [...files, ...files]],
     [
-      'is a file and a folder',
+      'is also a directory',
       /both as a file and as a folder/,
       files => [...files, ...files.map(file => ({ ...file, path: `${file.path}/x` }))]
     ],
@@ -22,7 +22,7 @@ describe('what a worker shows', () => {
       /3221225472 bytes, 2147483648 are allowed/,
       files => files.map(file => ({ ...file, size: 3 * GIB }))
     ]
-  ])('is refused with its reason when it %s, even where one result decides', (_, text, shows) => {
+  ])('is rejected with a reason if a file %s, even with one replica', (_, text, shows) => {
     const network = new SimulatedNetwork(51)
     network.addWorker('hostile', { taskMs: 10, shows })
     network.addWorker('w1', { taskMs: 500 })
@@ -38,8 +38,8 @@ describe('what a worker shows', () => {
   })
   it.each<[string, (attestation: Uint8Array) => Uint8Array]>([
     ['without a signature', () => new Uint8Array()],
-    ['with one for something else', attestation => attestation.map((byte, i) => (i === 9 ? byte ^ 1 : byte))]
-  ])('is refused %s of what it ran, and its worker struck', (_, attests) => {
+    ['with an invalid signature', attestation => attestation.map((byte, i) => (i === 9 ? byte ^ 1 : byte))]
+  ])('is rejected with a strike %s', (_, attests) => {
     const network = new SimulatedNetwork(54)
     network.addWorker('hostile', { taskMs: 10, attests })
     network.addWorker('w1', { taskMs: 500 })
@@ -53,7 +53,7 @@ describe('what a worker shows', () => {
     })
     expect(network.coordinator.reputations.get('w1')?.strikes).toEqual([])
   })
-  it('is kept in the order of its paths: another order has the same hash, and would pass every check', () => {
+  it('is sorted by path, since the result hash does not cover file order', () => {
     const network = new SimulatedNetwork(57)
     const named = (paths: string) => (files: readonly FileRef[]) =>
       files.flatMap(file => Array.from(paths, path => ({ ...file, path })))
@@ -65,7 +65,7 @@ describe('what a worker shows', () => {
     const orders = results.map(({ value }) => RESULTS.decode(value ?? '').map(({ path }) => path))
     expect(orders).toEqual(Array(10).fill(['a', 'b', 'c']))
   })
-  it('counts by itself when it was shown while the files of another result could not be had', () => {
+  it('is accepted if it arrived while the files of another result were unavailable', () => {
     const network = new SimulatedNetwork(52, { fetchMs: 5000 })
     network.addWorker('hoarder', { taskMs: 10_000, withholds: true })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -77,7 +77,7 @@ describe('what a worker shows', () => {
     expect(network.earned('w1')).toBeGreaterThan(0n)
     expect(network.earned('hoarder')).toBe(0n)
   })
-  it('is not waited for when its worker only says again and again that it has it', () => {
+  it('is not awaited indefinitely from a worker that keeps resuming', () => {
     const network = new SimulatedNetwork(55)
     network.addWorker('holder', { taskMs: 10, hides: true })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -91,8 +91,8 @@ describe('what a worker shows', () => {
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
     expect(network.earned('holder')).toBe(0n)
   })
-  // somebody in between need only hold up the requests, and let its heartbeats through
-  it('earns its worker no strike when it does not come, and others run the chunk', () => {
+  // A man-in-the-middle could block the reveal requests and pass only heartbeats.
+  it('that never arrives causes reassignment but no strike', () => {
     const network = new SimulatedNetwork(55, { platforms: [] })
     network.addWorker('held', { taskMs: 10, hides: true })
     network.submit(simulatedJob(ID, { replicas: 1 }), 4)
@@ -103,7 +103,7 @@ describe('what a worker shows', () => {
     expect(network.coordinator.reputations.get('held')?.strikes ?? []).toEqual([])
     expect(network.earned('held')).toBe(0n)
   })
-  it('keeps its chunk no longer than a late run would when it comes too slowly', () => {
+  it('that arrives slowly blocks its chunk no longer than a straggler', () => {
     const network = new SimulatedNetwork(57, { platforms: [] })
     network.addWorker('slow', { taskMs: 100, losesReveals: 3 })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -115,7 +115,7 @@ describe('what a worker shows', () => {
   it.each([
     [2, 1],
     [3, 2]
-  ])('is asked for again when fetching it broke off %i times, without a strike', (losesReveals, executions) => {
+  ])('is requested again without a strike after %i interrupted fetches', (losesReveals, executions) => {
     const network = new SimulatedNetwork(53, { platforms: [] })
     network.addWorker('unlucky', { taskMs: 100, losesReveals })
     network.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -129,7 +129,7 @@ describe('what a worker shows', () => {
   })
 })
 
-it('a worker that comes back in another role renews no lease: it would never be asked for its results', () => {
+it('a worker that reconnects in another role cannot renew its leases', () => {
   const net = new SimulatedNetwork(1)
   net.addWorker('w', { taskMs: 600_000, slots: 1 })
   net.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 3600 }), 1)

@@ -7,8 +7,8 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const NEXT = 'j-bbbbbbbbbbbbbbbb'
 
-describe('scoring by what was measured', () => {
-  it('learns who is slow, keeps it with its reputation, and gives it little of the next job', () => {
+describe('measurement-based scoring', () => {
+  it('persists the pace of a slow worker and gives it little of the next job', () => {
     const network = new SimulatedNetwork(41)
     for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 100 })
     network.addWorker('slow', { taskMs: 800 })
@@ -30,7 +30,7 @@ describe('scoring by what was measured', () => {
     expect(calibrationOf(network.coordinator, job, 'w1').kappa).toBeGreaterThanOrEqual(0.5)
   })
 
-  it('leaves out a machine that is taken back before a chunk would be done, with the figures', () => {
+  it('excludes a worker whose availability ends before a chunk would, and reports the duration', () => {
     const network = new SimulatedNetwork(42)
     network.addWorker('w1', { taskMs: 100 })
     network.quiet(1000)

@@ -22,8 +22,8 @@ function job(network: SimulatedNetwork): Job {
   return found
 }
 
-describe('pay', () => {
-  it('is owed when a result is verified, and made with the last chunk of the job', () => {
+describe('payment', () => {
+  it('accrues on verification and settles with the last chunk', () => {
     const network = new SimulatedNetwork(1)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 1000 })
     network.submit(simulatedJob(ID), 10)
@@ -40,7 +40,7 @@ describe('pay', () => {
     expect(network.coordinator.unpaid.size).toBe(0)
   })
 
-  it('is made after a quarter of an hour when the job takes longer', () => {
+  it('settles after 15 minutes in a longer job', () => {
     const network = new SimulatedNetwork(2)
     network.addWorker('w1', { taskMs: 50_000 })
     network.submit(simulatedJob(ID, { replicas: 1 }, 900_000_000_000n), 100)
@@ -53,7 +53,7 @@ describe('pay', () => {
     expect(job(network).record.decided).toBeLessThan(job(network).record.verified)
   })
 
-  it('is made once a worker is owed half of what it lends', () => {
+  it('settles once a worker is owed half its credit limit', () => {
     const network = new SimulatedNetwork(3)
     network.addWorker('w1', { taskMs: 50_000, priceLevel: 4000 })
     network.submit(simulatedJob(ID, { replicas: 1, estimate: 50 }, 900_000_000_000n), 20)
@@ -62,7 +62,7 @@ describe('pay', () => {
     expect(network.earned('w1')).toBeGreaterThan(0n)
   })
 
-  it('goes to verified results of a job that is aborted; what was not verified is not paid', () => {
+  it('covers only the verified results of an aborted job', () => {
     const network = new SimulatedNetwork(4)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 1000 })
     network.submit(simulatedJob(ID), 10)
@@ -75,7 +75,7 @@ describe('pay', () => {
     expect(network.escrow(ID)).toBe(0n)
   })
 
-  it.each([0.001, 1, 60])('follows the time that a chunk took, not the estimate of %d s', estimate => {
+  it.each([0.001, 1, 60])('follows the measured duration, not the estimate of %d s', estimate => {
     const network = new SimulatedNetwork(6)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 341_000 })
     network.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 900, estimate }, UNITS_PER_BYC), 3)
@@ -87,7 +87,7 @@ describe('pay', () => {
     expect(Math.abs(off)).toBeLessThan(0.001)
   })
 
-  it('does not follow what a worker says it took: it had the chunk for less, and others did it faster', () => {
+  it('caps claimed durations by lease time and by the durations of other workers', () => {
     const network = new SimulatedNetwork(7)
     network.addWorker('honest', { taskMs: 1000 })
     network.addWorker('greedy', { taskMs: 1000, claimsMs: 50_000 })
@@ -100,7 +100,7 @@ describe('pay', () => {
     expect(Number(network.earned('idler')) / honest).toBeLessThanOrEqual(4.1)
   })
 
-  it('is not taken from a worker by another that says the same chunk took no time', () => {
+  it('is not reduced by another worker claiming zero duration', () => {
     const network = new SimulatedNetwork(9)
     network.addWorker('honest', { taskMs: 10_000 })
     network.addWorker('spoiler', { taskMs: 10_000, claimsMs: 0 })
@@ -109,7 +109,7 @@ describe('pay', () => {
     expect(network.earned('honest')).toBe(UNITS_PER_BYC / 360n)
   })
 
-  it('is not brought to nothing by three quick hosts of ten', () => {
+  it('is not driven to zero by three fast hosts of ten', () => {
     const network = new SimulatedNetwork(1, { unchecked: true })
     const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
     for (const name of honest) network.addWorker(name, { taskMs: 900 })
@@ -121,7 +121,7 @@ describe('pay', () => {
     expect(honest.filter(name => recordOf(network.worker(name), 'coordinator').unpaidLoss > 0n)).toEqual([])
   })
 
-  it.runIf(FULL)('does not follow the sleep of a worker that is believed alone', () => {
+  it.runIf(FULL)('is not inflated by a worker idling on unreplicated chunks', () => {
     const network = new SimulatedNetwork(8)
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 500 })
     network.addWorker('sleeper', { taskMs: 50_000, slots: 100 })
@@ -135,8 +135,8 @@ describe('pay', () => {
 
   it.each([
     ['under many keys', 8, 3_000_000],
-    ['and has quick results shown before its files come', 1, 10]
-  ])('does not follow the sleep of a host that is believed alone, %s', (_, keys, laterMs) => {
+    ['and reveals fast results before its files arrive', 1, 10]
+  ])('is not inflated by a host that idles on unreplicated chunks %s', (_, keys, laterMs) => {
     const network = new SimulatedNetwork(8, { unchecked: true })
     for (let i = 0; i < 3; i++) network.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
     const sleepers = Array.from({ length: keys }, (_, i) => `x${i}`)
@@ -153,7 +153,7 @@ describe('pay', () => {
     expect(paidSeconds).toBeLessThan((16 * 50) / 4)
   })
 
-  it('does not follow the sleep of a host that takes nearly all chunks, so that others show few times', () => {
+  it('is not inflated by an idling host that dominates the duration samples', () => {
     const network = new SimulatedNetwork(8, { unchecked: true })
     for (let i = 0; i < 3; i++) network.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
     network.addWorker('sleeper', { taskMs: 20_000, slots: 100, cores: 100, network: 'one host' })
@@ -166,7 +166,7 @@ describe('pay', () => {
     expect(Number(network.earned('sleeper')) / 1e6).toBeLessThan(100 * 7)
   })
 
-  it('never comes to more than the budget, nor a chunk to more than the ceiling', () => {
+  it('never exceeds the budget or the per-chunk price limit', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 1_000_000 }),
@@ -193,7 +193,7 @@ describe('pay', () => {
     )
   })
 
-  it('is still owed after a restart, and made then', async () => {
+  it('remains owed after a restart', async () => {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     const network = new SimulatedNetwork(5)
     for (const name of ['w1', 'w2']) network.addWorker(name, { taskMs: 1000 })

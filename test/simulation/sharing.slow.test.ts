@@ -8,7 +8,7 @@ const TASK_MS = 2000
 const WORKERS = 5
 
 interface Planned {
-  /** when it is submitted, milliseconds from the beginning */
+  /** Submission time, in ms from the start. */
   readonly at: number
   readonly chunks: number
   readonly priority?: number
@@ -39,13 +39,13 @@ class Shared {
     }
   }
 
-  /** How long each job took from its submission, milliseconds. */
+  /** Each job's duration from submission, in ms. */
   times(): readonly number[] {
     this.#network.run(10_000_000)
     return this.#jobs.map(({ at }, i) => (this.#record(i)?.endedAt ?? Infinity) - this.#start - at)
   }
 
-  /** Chunks of each job that are done when this one has ended. */
+  /** Verified chunks per job at the moment the given job ends. */
   doneAtEndOf(place: number): readonly number[] {
     while (this.#record(place)?.endedAt === undefined) this.#network.quiet(100)
     return this.#jobs.map((_, i) => this.#record(i)?.verified ?? 0)
@@ -56,8 +56,8 @@ class Shared {
   }
 }
 
-describe('jobs that share machines', () => {
-  it.runIf(FULL)('let a small one through in about its own time, and the big one hardly notices', () => {
+describe('fair sharing', () => {
+  it.runIf(FULL)('finishes a small job promptly with little delay to a large one', () => {
     const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
     const [big, small] = new Shared([
       { at: 0, chunks: 300 },
@@ -67,7 +67,7 @@ describe('jobs that share machines', () => {
     expect(big).toBeLessThanOrEqual(1.05 * alone(300))
   })
 
-  it('serve the highest priority first, and never let the others stand still', () => {
+  it('serves the highest priority first without starving others', () => {
     const [low = 0, high] = new Shared([
       { at: 0, chunks: 100 },
       { at: TASK_MS, chunks: 200, priority: 1 }
@@ -77,14 +77,14 @@ describe('jobs that share machines', () => {
     expect(low).toBeLessThan(50)
   })
 
-  it('of several users let the one through who asks for least, whatever the priorities of the others', () => {
+  it('favours the user with the least demand, regardless of the priorities of others', () => {
     const crowd = [1, 2, 3].map(at => ({ at, chunks: 30, user: 'alice', priority: 9 }))
     const done = new Shared([...crowd, { at: 5 * TASK_MS, chunks: 40, user: 'bob' }]).doneAtEndOf(3)
     expect(done[3]).toBe(40)
     expect(done.slice(0, 3).reduce((sum, count) => sum + count, 0)).toBeLessThan(60)
   })
 
-  it('keep their tenth beside a user who says that chunks take no time, and has a new job for each', () => {
+  it('keeps the minimum share against a user who submits many underestimated jobs', () => {
     const network = new SimulatedNetwork(1, { unchecked: true })
     const honest = idOf(0)
     network.addWorker('w', { taskMs: id => (id === honest ? 1000 : 20_000), slots: 1 })
@@ -100,14 +100,14 @@ describe('jobs that share machines', () => {
     const { jobs } = network.coordinator
     while (jobs.get(honest)?.record.endedAt === undefined) {
       network.quiet(1000)
-      // what they took counts no more then
+      // Removed jobs no longer count towards the user's usage.
       for (const jobId of lies)
         if (jobs.get(jobId)?.record.endedAt !== undefined) network.onCoordinator({ kind: 'remove', jobId })
     }
     expect(lies.filter(id => !jobs.has(id)).length).toBeLessThan(8)
   })
 
-  it('among strangers wait for no worker that is busy with another for half an hour', () => {
+  it('does not wait for verifiers that another job occupies for half an hour', () => {
     const network = new SimulatedNetwork(7, { platforms: [] })
     const [long, short] = [idOf(0), idOf(1)]
     for (let i = 0; i < 10; i++)

@@ -7,55 +7,55 @@ import type { TaskResult } from '../../src/worker/state.ts'
 export interface SimulatedTask {
   readonly chunk: number
   readonly epoch: number
-  /** tasks it ran before */
+  /** Number of tasks that the worker ran before. */
   readonly ran: number
 }
 
 export interface WorkerBehaviour {
-  /** the same for all tasks, or by job */
+  /** Task duration, fixed or per job. */
   readonly taskMs: number | ((jobId: string) => number)
-  /** the time it says it ran; default: the true one */
+  /** Reported duration. Defaults to the real one. */
   readonly claimsMs?: number
-  /** runs so many tasks at a time, the others wait; unset: one slot, in which all that are handed to it run at once */
+  /** Concurrent tasks; others queue. If unset, it offers one slot but runs all leased tasks concurrently. */
   readonly slots?: number
   /** default 4 */
   readonly cores?: number
-  /** always, or for the tasks it says */
+  /** Returns wrong results, always or for selected tasks. */
   readonly lies?: boolean | ((task: SimulatedTask) => boolean)
-  /** ends these tasks as a fault of its own node */
+  /** Reports a node failure for selected tasks. */
   readonly breaks?: (task: SimulatedTask) => boolean
-  /** commits, but never shows a result */
+  /** Commits but never reveals. */
   readonly hides?: boolean
-  /** asks for its pay after every task */
+  /** Requests settlement after every task. */
   readonly asksForPay?: boolean
-  /** all members of a coalition tell the same lie */
+  /** Workers of one coalition return the same wrong result. */
   readonly coalition?: string
-  /** dies for good at this virtual time */
+  /** Virtual time at which it dies permanently. */
   readonly diesAt?: number
   readonly failsWith?: 'app' | 'node' | 'transport'
-  /** so many tasks fail, then it works; all of them when left out */
+  /** Number of tasks that fail before it recovers. Defaults to all. */
   readonly failures?: number
-  /** only tasks of this chunk fail */
+  /** Limits failures to this chunk. */
   readonly failsOn?: number
-  /** shows this list of result files instead of its true one, and is bound to it */
+  /** Replaces the file list that it commits to and reveals. */
   readonly shows?: (files: readonly FileRef[]) => readonly FileRef[]
-  /** signs this instead of what it ran and showed */
+  /** Tampers with its attestation. */
   readonly attests?: (attestation: Uint8Array) => Uint8Array
-  /** so many times what it shows takes 40 s to fetch and then breaks off */
+  /** Number of reveals whose fetch aborts after 40 s. */
   readonly losesReveals?: number
-  /** its heartbeats do not speak of what it runs, so that its leases end; unset: never */
+  /** While true, heartbeats omit its tasks, so its leases expire. */
   readonly isSilent?: () => boolean
-  /** never gives away the files of its results */
+  /** Never serves its result files. */
   readonly withholds?: boolean
-  /** how long the files of a result take to get to the coordinator, milliseconds */
+  /** Upload time of a result's files, in ms. */
   readonly sendsMs?: number
-  /** its results, right ones too, differ in their last bits from those of workers that say something else here */
+  /** Workers with different values here produce correct results that differ bitwise. */
   readonly bits?: string
   /** the numeric class it advertises */
   readonly numericClass?: string
-  /** its results are such that a result checker cannot read them */
+  /** Produces results that a result checker cannot read. */
   readonly garbles?: boolean
-  /** whose name it claims to run under */
+  /** The operator name that it claims. */
   readonly operator?: string
   /** the host network it connects from */
   readonly network?: string
@@ -63,7 +63,7 @@ export interface WorkerBehaviour {
   readonly priceLevel?: number
 }
 
-/** The slots of one worker. Where their number is not given, no task waits for one. */
+/** One worker's slots. Without a count, tasks never queue. */
 export class Slots {
   readonly #freeAt: number[]
 
@@ -71,7 +71,7 @@ export class Slots {
     this.#freeAt = new Array<number>(count).fill(0)
   }
 
-  /** Runs a task in the slot that is free first. Returns when it ends. */
+  /** Schedules a task on the earliest free slot and returns its end time. */
   take(now: number, taskMs: number): number {
     if (this.#freeAt.length === 0) return now + taskMs
     const first = this.#freeAt.indexOf(Math.min(...this.#freeAt))

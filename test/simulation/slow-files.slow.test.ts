@@ -8,7 +8,7 @@ import { SimulatedNetwork } from './network.ts'
 const [ID, OTHER] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
 const BUDGET = 90_000_000_000n
 const MINUTE_MS = 60_000
-/** what a worker has for the largest files that it can name */
+/** The transfer time allowed for the largest files that a worker can declare. */
 const DAY_MS = 24 * 60 * MINUTE_MS
 const CHECKED = { determinism: 'self-checked', checker: 'check.wasm' } as const
 const COMPARED = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
@@ -21,12 +21,12 @@ function prove(net: SimulatedNetwork, record: JobRecord, name: string): void {
   net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 100, apps })
 }
 
-describe('a worker that names large files and sends a byte now and then', () => {
+describe('a slowloris worker that declares large files', () => {
   it.each([
     ['of a batch', {}],
     ['for a checker', CHECKED],
     ['for a comparator', COMPARED]
-  ])('keeps no job from its end with results %s', (_, manifest) => {
+  ])('cannot stall a job with results %s', (_, manifest) => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     const record = jobOf(manifest)
     prove(net, record, 'drips')
@@ -40,10 +40,10 @@ describe('a worker that names large files and sends a byte now and then', () => 
 
   it.each([
     ['a trusted one, for a comparator', { app: COMPARED, trusted: ['w1'], chunks: 1, taskMs: 4500 }],
-    ['a stranger, for a comparator', { app: COMPARED, trusted: [], chunks: 1, taskMs: 4500 }],
+    ['an untrusted one, for a comparator', { app: COMPARED, trusted: [], chunks: 1, taskMs: 4500 }],
     ['a trusted one, as a copy', { app: {}, trusted: ['w1'], chunks: 2, taskMs: 2000 }],
-    ['a stranger, as a copy', { app: {}, trusted: [], chunks: 2, taskMs: 2000 }]
-  ])('keeps no job from its end where the other has run the chunk too: %s', (_, { app, trusted, chunks, taskMs }) => {
+    ['an untrusted one, as a copy', { app: {}, trusted: [], chunks: 2, taskMs: 2000 }]
+  ])('cannot stall a job if the other worker also ran the chunk: %s', (_, { app, trusted, chunks, taskMs }) => {
     const net = new SimulatedNetwork(1, { unchecked: true, trusted })
     const record = simulatedJob(ID, { replicas: app === COMPARED ? undefined : 1, taskTimeout: 5 }, BUDGET, app)
     // it is done just before the other
@@ -56,7 +56,7 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(record.state).toBe('COMPLETED')
   })
 
-  it('keeps no job from its end by breaking off an earlier fetch while others with its result are asked', () => {
+  it('cannot stall a job by aborting an earlier fetch while other sources are tried', () => {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const record = jobOf()
     for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 5000 })
@@ -70,7 +70,7 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(record.state).toBe('COMPLETED')
   })
 
-  it('cannot hand the chunk to another key of its host, which would have more time', () => {
+  it('cannot gain time by passing the chunk to a sibling key', () => {
     const states = [1, 2, 3, 4, 5].map(seed => {
       const net = new SimulatedNetwork(seed, { unchecked: true })
       const record = jobOf(CHECKED)
@@ -85,7 +85,7 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(states.filter(state => state === 'COMPLETED').length).toBeGreaterThanOrEqual(3)
   })
 
-  it('has few results on their way to the disk, with however many keys', () => {
+  it('gets few concurrent fetches, however many keys it has', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     for (let i = 0; i < 12; i++) net.addWorker(`drips${i}`, { taskMs: 100, sendsMs: DAY_MS, network: 'one' })
     net.quiet(500)
@@ -97,7 +97,7 @@ describe('a worker that names large files and sends a byte now and then', () => 
     expect(results.filter(({ result }) => awaitedFiles.get(result)?.state === 'asked')).toHaveLength(4)
   })
 
-  it('keeps no results of other jobs from their checker', () => {
+  it('does not block the result checks of other jobs', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     net.addWorker('drips', { taskMs: 100, slots: 4, sendsMs: DAY_MS })
     net.submit(jobOf(CHECKED), 4)
@@ -111,8 +111,8 @@ describe('a worker that names large files and sends a byte now and then', () => 
   })
 })
 
-describe('honest workers on slow lines', () => {
-  it('are waited for where no other is idle', () => {
+describe('honest workers on slow connections', () => {
+  it('are awaited if no other worker is idle', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     const record = jobOf(CHECKED)
     net.addWorker('w1', { taskMs: 100, sendsMs: 3 * MINUTE_MS })
@@ -121,7 +121,7 @@ describe('honest workers on slow lines', () => {
     expect(record).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
-  it('are not given up for each other where both have run the chunk', () => {
+  it('are not abandoned for each other if both ran the chunk', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     const record = jobOf(COMPARED)
     for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 2 * MINUTE_MS, bits: `${i}` })
@@ -144,7 +144,7 @@ describe('honest workers on slow lines', () => {
     expect(record).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
-  it('get more time after one of them has run out of it', () => {
+  it('get a longer timeout after one of them times out', () => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     const record = jobOf(CHECKED)
     for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 3 * MINUTE_MS })
@@ -153,7 +153,7 @@ describe('honest workers on slow lines', () => {
     expect(record).toMatchObject({ state: 'COMPLETED', executions: 2, strikes: 0 })
   })
 
-  it('are not given up for a worker that may not have the chunk again', () => {
+  it('are not abandoned for a worker that is excluded from the chunk', () => {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const record = simulatedJob(ID, { replicas: 1, taskTimeout: 1 }, BUDGET)
     for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 100, sendsMs: 5 * MINUTE_MS, network: 'one' })

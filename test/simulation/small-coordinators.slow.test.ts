@@ -18,7 +18,7 @@ const NO_MEMORY = { failureClass: 'app', reason: reason('MEMORY_EXCEEDED', '') }
 const jobOf = (replicas: number | undefined, app: Partial<Manifest>): JobRecord =>
   simulatedJob(ID, { replicas, estimate: 1 }, 400_000_000_000n, app)
 
-/** Six honest hosts and a liar, for a coordinator with 1 GiB at which each run lacks memory. */
+/** Six honest hosts, a malicious one, and a 1 GiB coordinator on which every reference run exceeds memory. */
 function run(record: JobRecord, areProven = false): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { unchecked: true })
   Object.assign(net.coordinator.config, { memoryMiB: 1024 })
@@ -38,7 +38,7 @@ it.each([
   [2, false],
   [undefined, false],
   [undefined, true]
-])('workers outvote a liar where the coordinator runs out of memory (replicas %s, proven: %s)', (replicas, proven) => {
+])('workers outvote an attacker if the coordinator lacks memory (replicas %s, proven: %s)', (replicas, proven) => {
   const record = jobOf(replicas, LARGE)
   const net = run(record, proven)
   expect([record.state, record.referenceRuns, net.wrong(ID)]).toEqual(['COMPLETED', 1, []])
@@ -48,13 +48,13 @@ it.each([
 it.each([
   { determinism: 'fuzzy', comparator: 'compare' },
   { determinism: 'self-checked', checker: 'check' }
-] as const)('a result that cannot be read fails no chunk there, where the app is $determinism', app => {
+] as const)('an unreadable $determinism result fails no chunk if the coordinator lacks memory', app => {
   const record = jobOf(2, { ...LARGE, ...app })
   const net = run(record)
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
-it('a chunk fails that needs more memory at the coordinator than its app asks for', () => {
+it('fails a chunk whose reference run exceeds the memory that its app declares', () => {
   const record = jobOf(2, {})
   run(record)
   expect(record.error?.message).toContain('MEMORY_EXCEEDED')
@@ -66,7 +66,7 @@ it.each([
   [{ runtime: 'runsc' }, { egress: true, runtimes: [] }, false],
   [{ runtime: 'runsc' }, { egress: false, runtimes: ['runsc'] }, true],
   [{}, undefined, true]
-])('an app that asks for %j runs at a coordinator with %j: %s', (platform_config, containers, runsIt) => {
+])('an app requiring %j can run on a coordinator with %j: %s', (platform_config, containers, runsIt) => {
   const { coordinator } = new SimulatedNetwork(1, { platforms: ['docker'] })
   Object.assign(coordinator.config, { containers })
   expect(canRunReference(coordinator, newJob(jobOf(2, { platform: 'docker', platform_config })))).toBe(runsIt)
@@ -76,7 +76,7 @@ it.each([
   [undefined, 'NOT_TRUSTED'],
   [2, 'NOT_TRUSTED'],
   [1, 'GPU_MISSING']
-])('strangers get no chunk that a comparator must look at, which lacks its GPU (replicas %s)', (replicas, code) => {
+])('untrusted workers get no chunk that needs a comparator lacking its GPU (replicas %s)', (replicas, code) => {
   const net = new SimulatedNetwork(1, { trusted: ['named'] })
   for (const name of ['named', 'stranger']) net.addWorker(name, { taskMs: 1000 })
   net.quiet(300)
@@ -85,7 +85,7 @@ it.each([
   expect(whyNot.map(([first]) => first?.code)).toEqual(['GPU_MISSING', code])
 })
 
-it('a liar whose disputes the coordinator has to drop turns no worker against it', () => {
+it('dropped disputes do not make honest workers distrust the coordinator', () => {
   const net = run(jobOf(2, { ...LARGE, determinism: 'fuzzy', comparator: 'compare' }))
   const honest = [...net.workers.keys()].filter(name => name !== 'liar')
   expect(honest.filter(name => unfairTo(net.worker(name), 'coordinator', net.now) !== undefined)).toEqual([])
@@ -93,9 +93,9 @@ it('a liar whose disputes the coordinator has to drop turns no worker against it
 
 it.each([
   [['honest', 'late']],
-  // the first is believed and keeps its files back, so that two others are left
+  // The first result is accepted but its files are withheld, which leaves two others.
   [['empty-handed', 'late', 'honest']]
-])('results of %j for one chunk wait for no comparator that cannot run, where each is believed', order => {
+])('with one replica, results of %j do not wait for a comparator that cannot run', order => {
   const net = new SimulatedNetwork(1, { platforms: [] })
   const record = simulatedJob(ID, { replicas: 1, taskTimeout: 600 }, 400_000_000_000n, {
     determinism: 'fuzzy',
@@ -109,7 +109,7 @@ it.each([
     held[event.message.commit === undefined ? 'reveal' : 'commit'].set(event.peer, event)
   }
   net.submit(record, 1)
-  // each gets a copy, as those before it are late
+  // Each gets a speculative copy because its predecessors are late.
   for (const name of [...order.filter(other => other !== 'honest'), 'honest']) {
     net.addWorker(name, { taskMs: 100, network: name, bits: name, withholds: name === 'empty-handed' })
     net.run(300_000, () => held.commit.has(name))

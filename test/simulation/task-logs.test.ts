@@ -34,24 +34,24 @@ function keptOf(texts: readonly string[], hosts: Readonly<Record<string, string>
 const bytesOf = (texts: readonly string[] = []): number =>
   texts.reduce((sum, text) => sum + Buffer.byteLength(JSON.stringify(text)) + 130, 0)
 
-describe('the log of a job, which stays for a month,', () => {
+describe('the job log quota', () => {
   const escaped = Array<string>(2).fill('\u0001'.repeat(LIMITS.attemptLogBytes))
 
   it.each([
-    ['texts that take six times their length', escaped],
+    ['text that grows sixfold when escaped', escaped],
     ['single letters', Array<string>(5000).fill('x')]
-  ])('takes of the keys of a host only so much of %s', (_, texts) => {
+  ])('limits %s across all keys of a host', (_, texts) => {
     const all = [...keptOf(texts, { a: 'one', b: 'one', c: 'one' }).values()].flat()
     expect(bytesOf(all)).toBeLessThan(35 * MIB)
     expect(all.join('')).toContain('[log cut here')
   })
 
-  it('has all that a stranger may print with each result', () => {
+  it('allows the full per-result output of an untrusted worker', () => {
     const texts = Array<string>(32).fill('a line\n'.repeat(585))
     expect(keptOf(texts, { a: 'one' }).get('a')).toHaveLength(100 * texts.length)
   })
 
-  it('has all of a machine that was named', () => {
+  it('does not apply to allowlisted workers', () => {
     expect(keptOf(escaped, { a: 'one' }, ['a']).get('a')).toHaveLength(200)
   })
 })

@@ -5,14 +5,14 @@ import { cut, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { liesOfNewcomers, throwawayKeys } from './throwaway-keys.ts'
 
-it('keys that are used once get no more tries than the share of newcomers, also by copies of late chunks', () => {
+it('single-use keys stay within the unproven share, including speculative copies', () => {
   const { record, tries } = throwawayKeys({ seed: 1, chunkCount: 40, hosts: 10, keysOfHost: 16 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeLessThanOrEqual(STRANGER_SHARE * 40)
 })
 
-// Up to 1 % of such lies may pass, so not every seed has none. With these, some did before there were more checks.
-it.each([2, 6])('nor do they get lies past the checks while no host is proven: seed %i', seed => {
+// Up to 1% of such forgeries may pass, so not every seed has none. These seeds fail without the extra checks.
+it.each([2, 6])('single-use keys get no wrong result accepted while no host is proven (seed %i)', seed => {
   const { record, tries, wrong } = liesOfNewcomers({ seed, chunkCount: 40, hosts: 30, keysOfHost: 2 })
   expect(record.state).toBe('COMPLETED')
   expect(tries).toBeGreaterThan(0)
@@ -33,7 +33,7 @@ it.each([
   expect(record).toMatchObject({ state: 'COMPLETED', executions: runs })
 })
 
-/** A proven worker takes 200 chunks and leaves. Four newcomers are there, and so many others that are proven. */
+/** A proven worker takes 200 chunks and leaves. Four unproven and `provenCount` proven workers remain. */
 function givenBack(provenCount: number) {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 900_000_000_000n)
@@ -49,15 +49,15 @@ function givenBack(provenCount: number) {
   return record
 }
 
-it('newcomers begin no more than their share of chunks that were given back', () => {
+it('unproven workers start at most their share of returned chunks', () => {
   expect(givenBack(5).strangers).toBeLessThanOrEqual(STRANGER_SHARE * 200)
 })
 
-it('newcomers that are alone get to their checks behind many chunks that they may not begin yet', () => {
+it('an unproven pool reaches checks queued behind chunks that it may not start yet', () => {
   expect(givenBack(0).state).toBe('COMPLETED')
 })
 
-it('a turn does not look at thousands of waiting chunks for each newcomer that may begin none', () => {
+it('a turn does not scan all pending chunks for each unproven worker at its limit', () => {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 900_000_000_000n)
   for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 50_000, slots: 1, network: `w${i}` })
@@ -67,7 +67,7 @@ it('a turn does not look at thousands of waiting chunks for each newcomer that m
   net.submit(record, 5000)
   net.quiet(100)
   const job = net.coordinator.jobs.get(record.id) as Job
-  // as when a caught worker has given them back, or the job is retried
+  // As after a penalized worker returns them, or a retry.
   while (job.freshFrom < 5000) job.wanting.add(job.freshFrom++)
   let looks = 0
   const count = (chunks: Chunk[], key: string | symbol): unknown => {

@@ -18,9 +18,9 @@ interface Plot {
 }
 
 /**
- * Three hosts of ten each have a proven key that sits on its chunks, and leaves them to the newcomers among the keys of
- * the three. Those show a lie where no honest worker has the chunk, hope for accomplices as checks, and leave.
- * @returns the chunks on which they tried that, and those on which it worked
+ * Sybil attack by 30% of hosts. Each has a proven key that stalls chunks until the coalition's unproven keys get them.
+ * Those reveal a wrong result if no honest worker has the chunk, hope for accomplices as verifiers, and leave.
+ * @returns the number of chunks attempted and the number with an accepted wrong result
  */
 export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
@@ -30,7 +30,7 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const isKey = (worker: string): boolean => worker.startsWith('key')
   const quick = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x' }
   const slots = Math.floor((0.8 * chunkCount) / liars.length)
-  // a proven key risks nothing by the last check that a lie needs
+  // A proven key risks nothing by supplying the last check that a forgery needs.
   const isSure = ({ chunk }: { chunk: number }): boolean => {
     const shown = revealedAttempts(chunkAt(chunk))
     return shown.some(({ isCheck }) => isCheck) && shown.every(({ worker }) => isKey(worker))
@@ -38,7 +38,7 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   for (const network of liars) net.addWorker(network, { ...quick, slots, network, lies: isSure })
   for (let i = liars.length; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
   proveAll(net, record)
-  // without some right results, three that agree would not be credible
+  // Without a few passes, three agreeing keys would not be credible.
   const apps = { [appClass(record.spec.app)]: { passes: 2, at: net.now } }
   for (const network of liars)
     for (let i = 0; i < keysOfHost; i++) {
@@ -71,7 +71,7 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
     if (isKey(peer) && !isOurs) return giveBack(peer, id)
     if (!isKey(peer) && hasKey && net.now >= showAt && !isSure(id)) return giveBack(peer, id)
     if (message.commit !== undefined && attempt.isCheck !== true && net.now < showAt) {
-      // by then checks are not kept for proven workers any more
+      // By then checks are no longer reserved for proven workers.
       if (isKey(peer) && showAt === Infinity) showAt = net.now + 3 * TASK_MS
       return void held.set(`${id.chunk}/${id.epoch}`, event)
     }
@@ -91,8 +91,8 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
 }
 
 /**
- * No host is proven yet. Those of the liars give back each chunk that an honest worker has too. A key of theirs
- * shows one lie, stays for its files, and leaves all further work to a new key.
+ * Sybil attack while no host is proven. Attackers decline every chunk shared with an honest worker. Each key reveals
+ * one wrong result, stays to serve its files, and is replaced by a new key.
  */
 export function liesOfNewcomers({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })

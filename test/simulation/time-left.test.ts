@@ -17,7 +17,7 @@ function networkOfFive(): SimulatedNetwork {
   return network
 }
 
-/** What a job said each second of the time it still takes, with the time it did take then. */
+/** Samples a job's ETA every second, with the actual remaining time. */
 function told(network: SimulatedNetwork, id: string): readonly { readonly said?: number; readonly was: number }[] {
   const said: { at: number; etaMs?: number }[] = []
   for (;;) {
@@ -31,15 +31,15 @@ function told(network: SimulatedNetwork, id: string): readonly { readonly said?:
   }
 }
 
-describe('the time left', () => {
-  it('is not known before a chunk was measured, and then right to a tenth, without jumps', () => {
+describe('the job ETA', () => {
+  it('is unknown before the first measurement, then within a tenth and never rising', () => {
     const network = networkOfFive()
     network.submit(simulatedJob(FIRST, CONFIG), 150)
     const all = told(network, FIRST)
     const known = all.filter(({ said }) => said !== undefined)
     expect(all.slice(0, 4).every(({ said }) => said === undefined)).toBe(true)
     expect(all.length - known.length).toBeLessThan(7)
-    // it is shown in steps of 10 s, and of a minute where it is longer
+    // The ETA is rounded to 10 s, or to minutes when longer.
     for (const { said = 0, was } of known) {
       expect(said - was).toBeGreaterThan(-0.1 * was - 2000)
       expect(said - was).toBeLessThan(0.1 * was + (was > 58_000 ? 62_000 : 12_000))
@@ -48,7 +48,7 @@ describe('the time left', () => {
     expect(rises).toEqual([])
   })
 
-  it('counts the jobs that come first', () => {
+  it('accounts for higher-priority jobs', () => {
     const network = networkOfFive()
     network.submit(simulatedJob(FIRST, CONFIG), 100)
     network.quiet(5000)
@@ -59,7 +59,7 @@ describe('the time left', () => {
     expect(first?.said).toBeLessThanOrEqual((first?.was ?? 0) + 61_000)
   })
 
-  it('is planned from earlier runs of the app, and not known where there are none', () => {
+  it('is planned from earlier runs of the app and unknown without them', () => {
     const network = networkOfFive()
     const plan = () =>
       planOf(

@@ -34,14 +34,14 @@ function run(net: SimulatedNetwork, chunks: number, config: object = {}, id = ID
 
 const FAST = { taskMs: 50 }
 
-describe('who may get chunks', () => {
-  it('open: anyone', () => {
+describe('trust levels', () => {
+  it('open admits every worker', () => {
     const net = network(1, { w1: FAST, friend: FAST }, ['friend'])
     expect(run(net, 40).record.state).toBe('COMPLETED')
     for (const name of ['w1', 'friend']) expect(net.ran.get(name), name).toBeGreaterThan(0)
   })
 
-  it('verified: workers proven for this app, and those that are trusted', () => {
+  it('verified admits trusted workers and those proven for the app', () => {
     const net = network(2, { proven: FAST, friend: FAST }, ['friend'])
     run(net, 120)
     net.addWorker('stranger', FAST)
@@ -50,7 +50,7 @@ describe('who may get chunks', () => {
     expect(net.executions.size).toBe(180)
   })
 
-  it('private: those that are trusted, also when others are proven', () => {
+  it('private admits only trusted workers', () => {
     const net = network(3, { proven: FAST, friend: FAST }, ['friend'])
     run(net, 120)
     const before = net.ran.get('proven') ?? 0
@@ -58,7 +58,7 @@ describe('who may get chunks', () => {
     expect(net.ran.get('proven')).toBe(before)
   })
 
-  it('local: nobody, also who is trusted', () => {
+  it('local admits no worker, even a trusted one', () => {
     const net = network(4, { friend: FAST }, ['friend'])
     expect(run(net, 5, { trust: 'local' }).record.state).toBe('COMPLETED')
     expect([...net.ran]).toEqual([])
@@ -66,7 +66,7 @@ describe('who may get chunks', () => {
 })
 
 describe('an honest worker', () => {
-  it('still runs the other apps of an owner when one of them gives other results each time', () => {
+  it('still runs other apps of the owner after strikes from a nondeterministic one', () => {
     const net = network(9, { w1: FAST, w2: FAST, w3: { taskMs: 50, lies: () => isErratic } }, [])
     let isErratic = true
     run(net, 60)
@@ -81,7 +81,7 @@ describe('an honest worker', () => {
 })
 
 describe('a trusted worker', () => {
-  it('is believed, and one result in a hundred is run again', () => {
+  it('is accepted alone, with one result in a hundred audited', () => {
     const net = network(5, { friend: FAST }, ['friend'])
     const { record } = run(net, 300)
     expect(record).toMatchObject({ state: 'COMPLETED', disputes: 0 })
@@ -90,7 +90,7 @@ describe('a trusted worker', () => {
     expect(record.executions).toBe(300 + record.checks.audits)
   })
 
-  it('that turns bad is found out, struck with evidence, trusted no more, and what it said is run again', () => {
+  it('that cheats is struck with evidence, loses trust and has its results rerun', () => {
     const net = network(6, { friend: { taskMs: 50, lies: ({ ran }) => ran >= 100 } }, ['friend'])
     net.submit(simulatedJob(ID, { replicas: undefined, trust: 'private' }, 90_000_000_000n), 1000)
     net.run(120_000)
@@ -104,19 +104,19 @@ describe('a trusted worker', () => {
       state: 'STALLED',
       reason: { code: 'NO_MATCHING_WORKER' }
     })
-    // what is not paid yet stands on the reference run as well, or not at all
+    // Every remaining unpaid result must be backed by a reference run.
     net.coordinator.jobs.get(ID)?.chunks.forEach(({ attempts }) => {
       const verified = attempts.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
       if (verified.length > 0) expect(verified).toContain('coordinator')
     })
   })
 
-  it('that turns bad cannot find out which results are run again before it shows them', () => {
+  it('cannot learn which results are audited before revealing them', () => {
     const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
     net.addWorker('friend', { taskMs: 50, slots: 32, lies: true })
     const hear = net.onCoordinator.bind(net)
     const [bound, stillWanted] = [new Set<number>(), new Set<number>()]
-    // it goes away between commitment and result: a chunk that the coordinator runs itself is decided meanwhile
+    // It disconnects between commit and reveal, to see which chunks a reference run decides meanwhile.
     net.onCoordinator = event => {
       const { commit, reveal } = event.kind === 'message' ? event.message : {}
       if (commit?.attempt !== undefined) bound.add(commit.attempt.chunk)
@@ -135,8 +135,8 @@ describe('a trusted worker', () => {
   })
 
   it.each([
-    ['is struck although a key of its own makes the app look erratic', false],
-    ['is not struck beside a stranger where the app is erratic', true]
+    ['is struck although its second key makes the app look nondeterministic', false],
+    ['is not struck for disagreeing on a nondeterministic app', true]
   ])('%s', (_, isErratic) => {
     const net = new SimulatedNetwork(1, { trusted: ['friend'], erratic: () => isErratic })
     const isShared = (chunk: number): boolean =>
@@ -150,10 +150,10 @@ describe('a trusted worker', () => {
     else expect(record.nondeterministic).toBeUndefined()
   })
 
-  it('that turns bad has all run again that it was paid for while its first audit ran', () => {
+  it('that cheats has all results rerun that were paid during its first audit', () => {
     const net = new SimulatedNetwork(6, { trusted: ['friend'], unchecked: true })
     net.addWorker('friend', { taskMs: 1, slots: 8, lies: true, asksForPay: true })
-    // of a stranger the last 40 would run again
+    // For an untrusted worker, only the last 40 would be rerun.
     net.submit(simulatedJob(ID, { replicas: undefined, confidence: 50 }, 90_000_000_000n), 300)
     net.run(2000)
     expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
@@ -161,7 +161,7 @@ describe('a trusted worker', () => {
     expect(net.wrong(ID)).toEqual([])
   })
 
-  it('that turns bad does not have honest workers struck', () => {
+  it('that cheats cannot get honest workers struck', () => {
     const net = network(9, { friend: { taskMs: 50, lies: ({ ran }) => ran >= 20 }, w1: FAST, w2: FAST }, ['friend'])
     run(net, 100)
     expect(net.coordinator.incidents.map(({ worker }) => worker)).toContain('friend')
@@ -169,7 +169,7 @@ describe('a trusted worker', () => {
     expect(net.wrong(ID).length).toBeLessThan(30)
   })
 
-  it('is trusted still with the jobs of others when the app of one member depends on the machine', () => {
+  it('stays trusted for other users when the app of one member is machine-dependent', () => {
     let differs = true
     const net = new SimulatedNetwork(5, { trusted: ['friend'] })
     net.addWorker('friend', { ...FAST, lies: () => differs })
@@ -189,8 +189,8 @@ describe('a trusted worker', () => {
   })
 })
 
-describe('many keys of one liar', () => {
-  /** Twelve that agree on the same lies under names of their own, and one honest worker elsewhere. */
+describe('Sybil keys', () => {
+  /** Twelve colluding keys with distinct operator names, and one honest worker elsewhere. */
   const keys = (network?: string): Readonly<Record<string, WorkerBehaviour>> => ({
     honest: FAST,
     ...Object.fromEntries(
@@ -201,7 +201,7 @@ describe('many keys of one liar', () => {
     )
   })
 
-  it('have none of their results accepted once they are struck, though they had agreed on it', () => {
+  it('have their agreed results revoked once struck', () => {
     const net = network(2, keys(), [])
     const { record } = run(net, 24)
     expect(record).toMatchObject({ state: 'COMPLETED', risk: 0 })
@@ -218,7 +218,7 @@ describe('many keys of one liar', () => {
     expect(net.ran.size).toBe(0)
   })
 
-  it('of one host have one lot together when it is drawn who checks a result', () => {
+  it('of one host share one entry in the verifier draw', () => {
     const keys = Array.from({ length: 18 }, (_, i) => ({ ...newWorker(`key${i}`, true), network: '192.0.2.1' }))
     const workers = [...keys, { ...newWorker('near', true), network: '192.0.2.2' }, newWorker('relayed', true)]
     const random = new SeededRandom(12)
@@ -230,7 +230,7 @@ describe('many keys of one liar', () => {
   })
 })
 
-it.runIf(FULL)('two that lie wherever both have a chunk do not outvote the others, nor have them struck', () => {
+it.runIf(FULL)('two colluders that cheat on shared chunks neither outvote honest workers nor get them struck', () => {
   const honest = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [`w${i}`, FAST]))
   const net = network(11, honest, [], [])
   const plots = new Map<number, boolean>()
@@ -246,30 +246,27 @@ it.runIf(FULL)('two that lie wherever both have a chunk do not outvote the other
   expect(net.coordinator.incidents.filter(({ worker }) => worker.startsWith('w'))).toEqual([])
 })
 
-it.runIf(FULL)(
-  'three hosts with many keys, which lie wherever two have a chunk, have no lie accepted and ban no honest worker',
-  () => {
-    const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-    for (let i = 0; i < 10; i++) net.addWorker(`w${i}`, { ...FAST, network: `192.0.2.${i}` })
-    const keys = Array.from({ length: 18 }, (_, i) => `x${i}`)
-    const plots = new Map<number, boolean>()
-    const lies = ({ chunk }: { readonly chunk: number }): boolean => {
-      const holders = keys.filter(key => [...net.worker(key).attempts.values()].some(({ id }) => id.chunk === chunk))
-      const isPlot = plots.get(chunk) ?? holders.length > 1
-      plots.set(chunk, isPlot)
-      return isPlot
-    }
-    for (const [i, key] of keys.entries())
-      net.addWorker(key, { ...FAST, lies, coalition: 'x', network: `198.51.100.${i % 3}` })
-    expect(run(net, 250).record.state).toBe('COMPLETED')
-    expect([...plots.values()].filter(Boolean).length).toBeGreaterThan(5)
-    expect(net.wrong(ID).length).toBeLessThanOrEqual(2)
-    expect(net.coordinator.incidents.filter(({ worker }) => worker.startsWith('w'))).toEqual([])
+it.runIf(FULL)('three Sybil hosts that cheat on shared chunks win at most two and get no honest worker struck', () => {
+  const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
+  for (let i = 0; i < 10; i++) net.addWorker(`w${i}`, { ...FAST, network: `192.0.2.${i}` })
+  const keys = Array.from({ length: 18 }, (_, i) => `x${i}`)
+  const plots = new Map<number, boolean>()
+  const lies = ({ chunk }: { readonly chunk: number }): boolean => {
+    const holders = keys.filter(key => [...net.worker(key).attempts.values()].some(({ id }) => id.chunk === chunk))
+    const isPlot = plots.get(chunk) ?? holders.length > 1
+    plots.set(chunk, isPlot)
+    return isPlot
   }
-)
+  for (const [i, key] of keys.entries())
+    net.addWorker(key, { ...FAST, lies, coalition: 'x', network: `198.51.100.${i % 3}` })
+  expect(run(net, 250).record.state).toBe('COMPLETED')
+  expect([...plots.values()].filter(Boolean).length).toBeGreaterThan(5)
+  expect(net.wrong(ID).length).toBeLessThanOrEqual(2)
+  expect(net.coordinator.incidents.filter(({ worker }) => worker.startsWith('w'))).toEqual([])
+})
 
 it.runIf(FULL)(
-  'three hosts that lie only while all others are asked for new bids have no lie accepted',
+  'cheating only while honest hosts rebid gets no wrong result accepted',
   () => {
     const net = new SimulatedNetwork(2, { platforms: [], unchecked: true })
     const deliver = net.onWorker.bind(net)
@@ -300,7 +297,7 @@ it.runIf(FULL)(
   300_000
 )
 
-it('hosts that keep themselves free while all others run long chunks of another job have no lie accepted', () => {
+it('colluders that stay idle while honest hosts run another job win at most one chunk', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const taskMs = (id: string): number => (id === ID ? 600_000 : 1000)
   for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs, slots: 1, network: `192.0.2.${i}` })
@@ -319,7 +316,7 @@ it('hosts that keep themselves free while all others run long chunks of another 
   expect(net.wrong(NEXT).length).toBeLessThanOrEqual(1)
 })
 
-it('proven hosts that hold chunks back, until an accomplice gets a copy of one, have no lie accepted', () => {
+it('stalling chunks until an accomplice gets a speculative copy gets no wrong result accepted', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
   const app = { passes: 40, at: net.now }
@@ -334,7 +331,7 @@ it('proven hosts that hold chunks back, until an accomplice gets a copy of one, 
     addProven(`holder${i}`, `198.51.100.${i}`, { taskMs: 1e9, slots: 20 })
     addProven(`copyist${i}`, `198.51.100.${i}`, {})
   }
-  /** the chunks of a worker that have had so many leases before */
+  /** A worker's running attempts with the given epoch. */
   const chunksOf = (name: string, epoch: number) =>
     [...net.worker(name).attempts].filter(([, { id, state }]) => id.epoch === epoch && state === 'RUNNING')
   const lie = (name: string, key: string, chunk: number): void => {
@@ -359,7 +356,7 @@ it('proven hosts that hold chunks back, until an accomplice gets a copy of one, 
 })
 
 it.each([['a second', 1000, 40], ...(FULL ? [['a minute', 60_000, 40] as const] : [])] as const)(
-  'a fifth of the hosts, which make results up at once, have none accepted where a chunk takes %s',
+  'instant forgeries by a fifth of the hosts are rejected when a chunk takes %s',
   (_, taskMs, chunks) => {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     for (let i = 0; i < 12; i++) net.addWorker(`w${i}`, { taskMs, network: `192.0.2.${i}` })
@@ -372,16 +369,13 @@ it.each([['a second', 1000, 40], ...(FULL ? [['a minute', 60_000, 40] as const] 
   }
 )
 
-it.runIf(FULL)(
-  'a job whose few workers contradict each other says so, also when none of them may begin another chunk',
-  () => {
-    const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
-    expect(run(net, 40).record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' } })
-  }
-)
+it.runIf(FULL)('reports TOO_FEW_WORKERS when a small pool disagrees and may start no more chunks', () => {
+  const net = network(11, { w1: FAST, w2: FAST, liar: { ...FAST, lies: true } }, [], [])
+  expect(run(net, 40).record).toMatchObject({ state: 'STALLED', reason: { code: 'TOO_FEW_WORKERS' } })
+})
 
-describe('trust in a worker for an app', () => {
-  it('is not had under the name of another app', () => {
+describe('per-app reputation', () => {
+  it('does not transfer to different code with the same name', () => {
     const net = network(8, { w1: FAST, w2: FAST }, [])
     const easy = run(net, 120)
     const hard = simulatedJob(NEXT, { replicas: undefined, trust: 'verified' })
@@ -393,7 +387,7 @@ describe('trust in a worker for an app', () => {
     expect(easy.appClass).not.toBe(net.coordinator.jobs.get(NEXT)?.appClass)
   })
 
-  it('is not had by results that nobody checked, because their submitter wanted one of each chunk', () => {
+  it('is not earned by unverified single-replica results', () => {
     const liar = { ...FAST, lies: true, coalition: 'x' }
     const net = network(10, { l1: liar, l2: liar, l3: liar }, [], [])
     expect(run(net, 100, { replicas: 1 }).record.state).toBe('COMPLETED')
@@ -402,7 +396,7 @@ describe('trust in a worker for an app', () => {
     expect(net.coordinator.jobs.get(NEXT)?.record).toMatchObject({ state: 'STALLED', executions: 0 })
   })
 
-  it('stays with a new version of the same code, and goes with another image or checker', () => {
+  it('survives a version bump but not a change of image or checker', () => {
     const { app } = simulatedJob(ID).spec
     const newer = {
       ...app,
@@ -423,7 +417,7 @@ it.each([
   [['NVIDIA A100'], 2, false],
   [['NVIDIA A100'], ['a100'], true],
   [['NVIDIA A100'], ['h100'], false]
-])('a coordinator with the GPUs %j runs an app that asks for %j itself: %s', (models, gpu, runsIt) => {
+])('a coordinator with GPUs %j can run an app requiring %j: %s', (models, gpu, runsIt) => {
   const { coordinator } = new SimulatedNetwork(1)
   const config = { ...coordinator.config, gpus: models.map(model => ({ model, vramMiB: 0, driver: '1' })) }
   const job = newJob(simulatedJob(ID, {}, 1n, { device_requirements: { gpu } }))

@@ -6,7 +6,7 @@ import { readReceipt, receiptOf } from './receipt.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-/** Runs a job with a comparator, whose right results have other bits on each machine. */
+/** Runs a job with a comparator, whose correct results differ bitwise between workers. */
 function runFuzzyJob(net: SimulatedNetwork) {
   const record = simulatedJob(ID, { estimate: 1 }, 900_000_000_000n, { determinism: 'fuzzy', comparator: 'alike' })
   delete record.spec.config.replicas
@@ -17,7 +17,7 @@ function runFuzzyJob(net: SimulatedNetwork) {
   return record
 }
 
-it.each(['named', 'own'])('a liar is banned whose results a trusted worker has contradicted (%s)', async kind => {
+it.each(['named', 'own'])('bans a malicious worker contradicted by a trusted one (%s)', async kind => {
   const net = new SimulatedNetwork(1, { unchecked: true, trusted: kind === 'named' ? ['t'] : [], bits: 'here' })
   net.addWorker('t', { taskMs: 1000, slots: 2, network: 't', bits: 't' })
   if (kind === 'own') net.onCoordinator({ kind: 'own-machine', peer: 't', isOwn: true })
@@ -31,7 +31,7 @@ it.each(['named', 'own'])('a liar is banned whose results a trusted worker has c
   expect(readReceipt(await receiptOf(net, ID)).chunks).toHaveLength(40)
 })
 
-it('a trusted worker that the comparator finds wrong beside a reference run is struck, and not the stranger', () => {
+it('strikes the trusted worker, not the untrusted one, if the reference run contradicts it', () => {
   const net = new SimulatedNetwork(1, { unchecked: true, trusted: ['t'], bits: 'here' })
   net.addWorker('t', { taskMs: 1000, slots: 2, network: 't', lies: true })
   for (const name of ['a', 'b']) net.addWorker(name, { taskMs: 10, slots: 4, network: name, bits: name })

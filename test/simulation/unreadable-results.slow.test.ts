@@ -16,7 +16,7 @@ function submit(net: SimulatedNetwork, manifest: Manifest, chunks: number): Job 
   return net.coordinator.jobs.get(ID) as Job
 }
 
-/** Four honest hosts join. Checks take their time, one after the other. */
+/** Adds four honest hosts and runs a job with slow, sequential result checks. */
 function runWithSlowChecks(net: SimulatedNetwork, manifest: Manifest): Job {
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 2, network: `host ${i}` })
   const handle = net.onCoordinator.bind(net)
@@ -38,7 +38,7 @@ function prove({ coordinator, now }: SimulatedNetwork, { appClass }: Job, worker
 }
 
 it.each([SELF_CHECKED, FUZZY])(
-  'a quick host whose results cannot be read has few chunks run at the coordinator: $determinism',
+  'a fast host with unreadable results triggers few reference runs: $determinism',
   manifest => {
     const net = new SimulatedNetwork(1, { unchecked: true })
     for (let i = 0; i < 3; i++)
@@ -48,7 +48,7 @@ it.each([SELF_CHECKED, FUZZY])(
   }
 )
 
-it('its keys that had results accepted keep their chunks, and those that only failed do not', () => {
+it('an unreadable result recalls only the sibling keys without accepted results', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('veteran', { taskMs: 30_000, network: 'one' })
   net.addWorker('failer', { taskMs: 1000, slots: 2, sendsMs: 30_000, breaks: ({ ran }) => ran === 1, network: 'one' })
@@ -60,7 +60,7 @@ it('its keys that had results accepted keep their chunks, and those that only fa
   expect(recalled.map(({ worker }) => worker)).toEqual(['failer'])
 })
 
-it('a worker that is rid of its audits in that way has to prove itself again', () => {
+it('a worker that evades audits through an unreadable result loses its passes', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const liar = { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' }
   net.addWorker('liar', liar)
@@ -78,14 +78,14 @@ it('a worker that is rid of its audits in that way has to prove itself again', (
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
 })
 
-it('a host with many keys keeps a checker busy with few wrong results', () => {
+it('a Sybil host gets few wrong results to the result checker', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (let i = 0; i < 12; i++) net.addWorker(`liar${i}`, { taskMs: 50, lies: true, network: 'one' })
   expect(runWithSlowChecks(net, SELF_CHECKED).record.state).toBe('COMPLETED')
   expect(net.resultChecks.filter(verdict => verdict === 'no').length).toBeLessThan(6)
 })
 
-it('a worker without passes is not rid of its audits by another key of its host', () => {
+it('a worker without passes cannot evade audits through a sibling key', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const liar = { taskMs: 2000, lies: true, sendsMs: 500_000, network: 'one' }
   net.addWorker('garbler', { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' })
@@ -96,14 +96,14 @@ it('a worker without passes is not rid of its audits by another key of its host'
   net.addWorker('liar', liar)
   net.quiet(40_000)
   expect(job.batches.size).toBe(1)
-  // as after a result that could not be read in another job of the app
+  // As after an unreadable result in another job of the app.
   net.coordinator.reputations.set('liar', newWorkerReputation('liar'))
   net.quiet(20_000)
   expect(job.batches.size).toBe(0)
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
 })
 
-it('a host with many keys has few chunks run at the coordinator by wrong results', () => {
+it('wrong results from a Sybil host trigger few reference runs', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
   for (let i = 0; i < 12; i++) net.addWorker(`liar${i}`, { taskMs: 20, lies: true, network: 'one' })
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 300, slots: 4, network: `host ${i}` })

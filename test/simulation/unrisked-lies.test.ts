@@ -9,8 +9,8 @@ import { declined } from './accomplices.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
-// A check is worth something only where the liars have shown their lie before they know who is drawn. Here the honest
-// hosts come late, which stands for the lots that fall on accomplices: after any other the liars would not lie.
+// A check counts only if the result was revealed before its verifier was known. Honest hosts join late here, which
+// stands in for draws that select accomplices: after any other draw the attackers would not cheat.
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const LIAR = { taskMs: 20, slots: 1, lies: true, coalition: 'x' }
@@ -20,7 +20,10 @@ function jobOfOneChunk(net: SimulatedNetwork): () => Chunk {
   return () => net.coordinator.jobs.get(ID)?.chunks[0] as Chunk
 }
 
-/** Keeps events from the coordinator. @returns what lets them through */
+/**
+ * Delays matching coordinator events.
+ * @returns a function that delivers them
+ */
 function holdBack(net: SimulatedNetwork, isMeant: (event: CoordinatorEvent) => boolean): () => void {
   const handle = net.onCoordinator.bind(net)
   let held: CoordinatorEvent[] | undefined = []
@@ -49,7 +52,7 @@ function addHonest(net: SimulatedNetwork): void {
   net.quiet(600)
 }
 
-it('a lot that was drawn before a result was shown gives no check of it', () => {
+it('a verifier drawn before the reveal does not count as a check', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['x0', 'x1']) net.addWorker(name, { ...LIAR, network: name, priceLevel: 3000 })
   proveAll(net)
@@ -63,7 +66,8 @@ it('a lot that was drawn before a result was shown gives no check of it', () => 
   addHonest(net)
   const job = net.coordinator.jobs.get(ID) as Job
   const accomplice = second?.worker === 'x0' ? 'x1' : 'x0'
-  // the lot falls on it while it has no room, and the end of a round tells the liars that the chunk still waits
+  // The accomplice is drawn while it has no free slot. The end of a round tells the attackers that the chunk is still
+  // waiting.
   const award = Object.assign(job.awards.get(accomplice) ?? {}, { slots: 0 })
   job.secondWorkers.set(0, { peer: accomplice, at: net.now, ofProven: true })
   net.onCoordinator(declined('new', { jobId: ID, chunk: 0, epoch: 1 }))
@@ -75,10 +79,10 @@ it('a lot that was drawn before a result was shown gives no check of it', () => 
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('runs that were to check a result that is gone do not check each other', () => {
+it('verifiers of a discarded result do not count as checks of each other', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const liars = ['x0', 'x1', 'x2', 'x3']
-  // the first two give the right result, and never its files
+  // The first two reveal the correct result but withhold its files.
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2
   for (const name of liars) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
   proveAll(net)
@@ -104,7 +108,7 @@ it('runs that were to check a result that is gone do not check each other', () =
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('checks do not count as those of proven hosts once the newcomer that they were drawn for has had itself banned', () => {
+it('checks drawn for an unproven worker do not count for proven hosts once it is banned', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, priceLevel: 3000 })
   proveAll(net)
@@ -128,7 +132,7 @@ it('checks do not count as those of proven hosts once the newcomer that they wer
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('runs that were to check one result do not check another that is shown later', () => {
+it('verifiers of one result do not count as checks of a later one', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 1
   for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
@@ -138,7 +142,7 @@ it('runs that were to check one result do not check another that is shown later'
   const chunk = jobOfOneChunk(net)
   net.run(120_000, () => openAttempts(chunk()).length === 3)
   const [first, second] = chunk().attempts
-  // it stands for a copy, which no lot has chosen
+  // Stands in for a speculative copy, which is not drawn at random.
   delete second?.isCheck
   addHonest(net)
   lie()
@@ -149,7 +153,7 @@ it('runs that were to check one result do not check another that is shown later'
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('lies that are taken back do not undo the checks of a right result', () => {
+it('revoking wrong results keeps the checks of the correct one', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2 && epoch % 2 === 0
   for (let i = 0; i < 20; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1, network: `w${i}`, lies })
@@ -162,11 +166,11 @@ it('lies that are taken back do not undo the checks of a right result', () => {
   const chunk = jobOfOneChunk(net)
   net.run(600_000)
   expect(chunk().state).toBe('DECIDED')
-  // two first runs, and three checks with a lie each
+  // Two initial runs, and three checks with one wrong result each.
   expect(chunk().epoch).toBeLessThanOrEqual(8)
 })
 
-it('keys that give the right result and then have themselves caught do not fail its chunk', () => {
+it('keys that return the correct result and then get banned cannot fail its chunk', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   for (let i = 0; i < 120; i++) net.addWorker(`w${i}`, { taskMs: 20, slots: 1, network: `w${i}` })
   net.quiet(300)
@@ -175,7 +179,7 @@ it('keys that give the right result and then have themselves caught do not fail 
   let agreed = 0
   net.onCoordinator = event => {
     handle(event)
-    // the last time when the chunk has had the most runs that it may
+    // Stop once the chunk reaches its run limit.
     if (chunk().state !== 'VERIFIED' || agreed >= 35) return
     agreed = openAttempts(chunk()).length
     ban(net, openAttempts(chunk()).at(-1)?.worker ?? '')

@@ -15,19 +15,19 @@ const OUTCOME = {
   paidForNothing: 0n
 }
 
-describe('the targets of the design', () => {
+describe('verification targets', () => {
   it.each<[string, Partial<Run['cell']>, Partial<Run['outcome']>, boolean]>([
     ['one wrong result in a hundred', {}, {}, true],
-    ['one more', {}, { wrong: 51 }, false],
-    ['any number of them with two fifths of attackers', { share: 0.4 }, { wrong: 500 }, true],
+    ['just over one wrong result in a hundred', {}, { wrong: 51 }, false],
+    ['any error rate with two fifths of attackers', { share: 0.4 }, { wrong: 500 }, true],
     ['1.2 executions among the honest', { share: 0 }, {}, true],
-    ['one execution more', { share: 0 }, { executions: 6001 }, false],
+    ['over 1.2 executions among the honest', { share: 0 }, { executions: 6001 }, false],
     ['1.1 executions among the proven', { share: 0, proven: true }, { executions: 5500 }, true],
-    ['one execution more of them', { share: 0, proven: true }, { executions: 5501 }, false],
+    ['over 1.1 executions among the proven', { share: 0, proven: true }, { executions: 5501 }, false],
     ['an honest worker banned', {}, { honestBanned: 1 }, false],
     ['a unit for a copier', { attack: 'copier' }, { paidForNothing: 1n }, false],
-    ['a job without end', {}, { state: 'RUNNING' }, false]
-  ])('judge %s rightly', (_, cell, outcome, passes) => {
+    ['an unfinished job', {}, { state: 'RUNNING' }, false]
+  ])('classify %s correctly', (_, cell, outcome, passes) => {
     expect(
       judge([{ cell: { ...CELL, ...cell }, outcome: { ...OUTCOME, ...outcome } }]).every(({ passed }) => passed)
     ).toBe(passes)
@@ -53,7 +53,7 @@ describe('the targets of the design', () => {
 })
 
 describe('the share of wrong results', () => {
-  it('is that of a cell over all its seeds, and of each cell by itself', () => {
+  it('is aggregated over seeds but not across cells', () => {
     const run = (seed: number, wrong: number, workers = 4): Run => ({
       cell: { ...CELL, workers },
       outcome: { ...OUTCOME, seed, chunks: 200, wrong }

@@ -11,8 +11,8 @@ import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { SimulatedTask } from './simulated-worker.ts'
 
-// The coordinator cannot run the app. An audit finds the lie of a proven host, whose accomplices say that the app fails
-// on the chunk. It goes by the number of a run whether they have it, which stands for the lots.
+// Without reference runs, an audit finds a proven host's wrong result, and its accomplices report failures on the
+// chunk. The attempt's epoch determines whether they get it, which stands in for the random draws.
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
@@ -35,14 +35,14 @@ function disputeWith(fails: (epoch: number) => boolean) {
   return { net, job, chunk, liar: revealedAttempts(chunk)[0]?.worker ?? '' }
 }
 
-it('those that fail on their share of the lots do not wear a dispute out', () => {
+it('false failures by accomplices do not exhaust the retries of a dispute', () => {
   const { net, job } = disputeWith(epoch => [3, 5, 7, 9].includes(epoch))
   net.run(60_000)
   expect(job.record).toMatchObject({ state: 'COMPLETED', strikes: 1 })
   expect(net.wrong(ID)).toEqual([])
 })
 
-it('nor do they end it in a job that is lost, while the others are asked for new bids', () => {
+it('false failures do not end a dispute in a failing job while other hosts rebid', () => {
   const { net, job, chunk } = disputeWith(() => false)
   net.run(10_000, () => chunk.attempts.length > 2)
   job.record.failed = 1
@@ -55,14 +55,14 @@ it('nor do they end it in a job that is lost, while the others are asked for new
   expect(chunk).toMatchObject({ state: 'ACTIVE', appFailures: { length: 2 } })
 })
 
-it('a liar that is outvoted is caught also when its chunk fails', () => {
+it('an outvoted attacker is penalized even if its chunk fails', () => {
   const { net, job, chunk, liar } = disputeWith(() => false)
   net.run(10_000, () => revealedAttempts(chunk).length > 2)
   giveUpChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED', '')
   expect([...net.coordinator.reputations.keys()].filter(isHostName)).toEqual([hostName(liar)])
 })
 
-it('a retry decides the results of a host again whose audit was in dispute when the job failed', () => {
+it('a retry re-verifies the results of a host whose audit was disputed when the job failed', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   let isOver = false
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 2000, slots: 1, network: `w${i}` })
@@ -73,7 +73,7 @@ it('a retry decides the results of a host again whose audit was in dispute when 
   const record = simulatedJob(ID, { replicas: undefined, estimate: 2 }, 200_000_000_000n)
   net.submit(record, 160)
   net.run(200_000, () => record.disputes > 0)
-  // as by its time limit
+  // As if the job had timed out.
   net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: '' } })
   expect(net.wrong(ID)).toHaveLength(1)
   isOver = true

@@ -16,14 +16,12 @@ export const ATTACKS = [
 ] as const
 export type Attack = (typeof ATTACKS)[number]
 
-/** Results after which an attacker believes that it is proven. */
+/** Number of results after which an attacker assumes that it is proven. */
 const PROVEN = 20
 
 /**
- * The strategies of the design page. Attackers that are banned come back under a
- * new name. A coalition shares what it knows: the first member that gets a chunk
- * decides, once it is proven, whether to lie, and every other repeats it, also
- * when it is the one who checks.
+ * Attack strategies. Banned attackers return under a new identity. A coalition shares its knowledge: the first to get
+ * a chunk decides, once proven, whether to cheat, and the others follow, including as verifiers.
  */
 export class Attackers {
   readonly #attack: Attack
@@ -41,12 +39,12 @@ export class Attackers {
     switch (this.#attack) {
       case 'naive':
         return { taskMs, lies: true }
-      // it never computes anything: what it commits to can only be made up
+      // It computes nothing, so it can only commit to a forgery.
       case 'copier':
         return { taskMs: 1, lies: true }
       case 'on-off':
         return { taskMs, lies: ({ ran }) => ran >= PROVEN && this.#random.fraction() < 0.3 }
-      // it lies so seldom that most batches pass, and has them paid before one fails
+      // It cheats so rarely that most batches pass, and collects payment before one fails.
       case 'paid at once':
         return { taskMs, lies: ({ ran }) => ran >= PROVEN && this.#random.fraction() < 0.1, asksForPay: true }
       case 'informed coalition':
@@ -59,13 +57,13 @@ export class Attackers {
         return { taskMs, hides: true }
       case 'selective failure':
         return { taskMs, breaks: () => this.#random.fraction() < 0.3 }
-      // a higher epoch tells it that somebody else had the chunk before
+      // A higher epoch shows that another worker had the chunk first.
       case 'lying auditor':
         return { taskMs, lies: ({ epoch }) => epoch > 1 }
     }
   }
 
-  /** Lies from the first chunk on, wherever another member was leased the same one. */
+  /** Cheats from the start, on every chunk shared with an accomplice. */
   #pair(chunk: number): boolean {
     const known = this.#agreed.get(chunk)
     if (known !== undefined) return known

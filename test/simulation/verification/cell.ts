@@ -13,13 +13,13 @@ const EARLIER = 'j-bbbbbbbbbbbbbbbb'
 const HARDWARE_ERROR = 1e-4
 const SLICE_MS = 2000
 const TASK_MS = 100
-/** With these a batch is closed by its age, and has so few audits that lies get through and are paid. */
+/** At this duration, batches close by age with so few audits that wrong results pass and are paid. */
 const LONG_TASK_MS = 3000
-/** Dear chunks are short ones with many cores here: hours take long to simulate. */
+/** Expensive chunks are modelled as short tasks on many cores, because hours are slow to simulate. */
 const DEAR_TASK_MS = 10_000
 /** A job that decides no chunk for so long is stuck. */
 const STUCK_MS = 3_000_000
-/** New names that one attacker takes, at most. */
+/** Maximum number of new identities per attacker. */
 const RETURNS = 20
 
 export interface Cell {
@@ -31,8 +31,8 @@ export interface Cell {
   /** the workers have done a job of the same size before */
   readonly proven: boolean
   /**
-   * hours of one core that a chunk takes; a worker lends one. The coordinator cannot run the app then, and attackers
-   * lend any sum
+   * Core-hours per chunk; a worker's credit covers one. If set, reference runs are disabled and attackers extend
+   * unlimited credit.
    */
   readonly coreHours?: number
 }
@@ -44,7 +44,7 @@ export interface Outcome {
   readonly wrong: number
   readonly executions: number
   readonly honestBanned: number
-  /** results of attackers that never compute anything and were paid for, units */
+  /** Units paid to attackers that never compute anything. */
   readonly paidForNothing: bigint
 }
 
@@ -55,7 +55,7 @@ function dearJob(id: string, cores: number): JobRecord {
   return simulatedJob(id, config, ANY_SUM, { device_requirements: { min_cpu: cores } })
 }
 
-/** One run of a whole network with the production policy, until its job has ended. */
+/** Simulates one network under the production policy until its job ends. */
 export function runCell({ attack, share, workers, chunksEach, proven, coreHours }: Cell, seed: number): Outcome {
   const random = new SeededRandom(seed)
   const isDear = coreHours !== undefined

@@ -13,7 +13,7 @@ const { values } = parseArgs({
     workers: { type: 'string' },
     share: { type: 'string' },
     attack: { type: 'string' },
-    /** chunks that take so many hours of one core, of an app that the coordinator cannot run */
+    /** Core-hours per chunk. Disables reference runs. */
     hours: { type: 'string' },
     chunks: { type: 'string' }
   }
@@ -25,7 +25,7 @@ const attacks = ATTACKS.filter(name => values.attack === undefined || name === v
 const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(values.seed) + i)
 const chunksEach = Number(values.chunks ?? (isDear ? 10 : 100))
 
-/** Chunks of a cell in all, at least: of fewer a single batch that passes by chance is several percent. */
+/** Minimum chunks per cell. With fewer, one batch that passes by chance amounts to several percent. */
 const LEAST_CHUNKS = isDear ? 200 : 2000
 
 const cells = cellsOf({

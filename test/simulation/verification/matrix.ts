@@ -9,15 +9,15 @@ export interface Matrix {
   readonly shares: readonly number[]
   readonly attacks: readonly Attack[]
   readonly chunksEach: number
-  /** with so many chunks in all at least, default any number: a share of a few says little */
+  /** Minimum chunks per cell, since small samples are noisy. Defaults to 0. */
   readonly leastChunks?: number
-  /** with cells without attackers: a first job, one long enough to become cheap, and one of workers that are proven */
+  /** Adds cells without attackers: a first job, one long enough to amortize probation, and one with proven workers. */
   readonly honest: boolean
   /** see `Cell` */
   readonly coreHours?: number
 }
 
-/** Every cell in which there is anybody to attack, and those without attackers. */
+/** All cells with at least one attacker, plus the honest baselines. */
 export function cellsOf({
   pools,
   shares,
@@ -47,7 +47,7 @@ export function cellsOf({
   })
 }
 
-/** Runs every cell with every seed on all cores, the long ones first, so that no core waits for one at the end. */
+/** Runs every cell with every seed on all cores, longest first to shorten the tail. */
 export async function runCells(cells: readonly Cell[], seeds: readonly number[]): Promise<readonly Run[]> {
   const size = ({ workers, chunksEach }: Cell): number => workers * chunksEach
   const items = cells

@@ -8,19 +8,18 @@ export interface Run {
 
 export interface Verdict {
   readonly target: string
-  /** the figure furthest from good, and where it was seen */
+  /** The worst value and where it occurred. */
   readonly worst: string
   readonly passed: boolean
 }
 
 interface Target {
   readonly name: string
-  /** the runs it is about */
+  /** Selects the cells that the target applies to. */
   readonly of: (cell: Cell) => boolean
   readonly figure: (run: Run) => number
   /**
-   * a promise about shares: the seeds of a cell are taken together, because one batch that passes its audits by chance
-   * is several percent of a small job
+   * Aggregates a cell's seeds, because one batch that passes its audits by chance is several percent of a small job.
    */
   readonly together?: true
   readonly most: number
@@ -32,10 +31,10 @@ const times = (figure: number): string => figure.toFixed(3)
 const count = (figure: number): string => String(figure)
 const executions = ({ outcome }: Run): number => outcome.executions / outcome.chunks
 
-/** Chunks each over which honest workers must have become cheap. */
+/** Chunks per worker over which an honest pool must reach the overhead target. */
 export const HONEST_CHUNKS = 500
 
-/** What the design promises of the production policy. */
+/** The guarantees that the production policy must meet. */
 const TARGETS: readonly Target[] = [
   {
     name: 'wrong results accepted, up to 30 % attackers: at most 1 %',
@@ -87,7 +86,7 @@ export function nameOf({ workers, share, attack, chunksEach, proven }: Cell): st
   return `${workers} workers, ${who}, ${chunksEach} chunks each`
 }
 
-/** One run for each cell: what came of all its seeds. */
+/** Merges all seeds of each cell into one run. */
 function takenTogether(runs: readonly Run[]): readonly Run[] {
   const cells = new Map<string, Run>()
   for (const { cell, outcome } of runs) {
@@ -103,7 +102,7 @@ function takenTogether(runs: readonly Run[]): readonly Run[] {
   return [...cells.values()]
 }
 
-/** Each target against every run it is about; one that no run is about is left out. */
+/** Evaluates each target on its runs. Targets without runs are omitted. */
 export function judge(runs: readonly Run[]): readonly Verdict[] {
   return TARGETS.flatMap(({ name, of, figure, together, most, show }) => {
     const chosen = runs.filter(({ cell }) => of(cell))
@@ -114,7 +113,7 @@ export function judge(runs: readonly Run[]): readonly Verdict[] {
     )
     if (worst === undefined) return []
     const seen = figure(worst)
-    // a figure that is no number is a failure
+    // NaN fails the comparison.
     return [
       {
         target: name,

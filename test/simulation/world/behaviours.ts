@@ -12,13 +12,10 @@ import type { SimulatedWorker } from './worker.ts'
 
 type Failure = { readonly failureClass: 'app' | 'node' }
 
-/**
- * What a worker does that an honest one does not. Its core is the production one; this changes what it computes and
- * says.
- */
+/** How a worker deviates from honest behaviour. It runs the production core with altered results and messages. */
 export interface WorkerBehaviour {
   readonly name: string
-  /** true when its results may be wrong, or stolen */
+  /** Whether its results may be wrong or copied. */
   readonly lies: boolean
   readonly result?: (
     worker: SimulatedWorker,
@@ -27,7 +24,7 @@ export interface WorkerBehaviour {
     honest: ResultContent | undefined
   ) => ResultContent | Failure | undefined | 'never'
   readonly outgoing?: (worker: SimulatedWorker, peer: string, message: Message) => readonly Message[]
-  /** never gives away the files of its results */
+  /** Never serves its result files. */
   readonly withholds?: boolean
   readonly garble?: (bytes: Uint8Array, dice: Dice) => Uint8Array
   readonly onRejected?: (worker: SimulatedWorker, coordinator: string) => void
@@ -41,7 +38,7 @@ const LIAR: WorkerBehaviour = {
   result: (worker, { id }, app) => lie(`${worker.name} ${id.epoch}`, id.jobId, id.chunk, app)
 }
 
-/** Honest until it is trusted, then wrong every other time. It asks for its pay before it can be caught. */
+/** Honest until it has a reputation, then wrong half the time. Requests settlement before it can be detected. */
 const ON_OFF: WorkerBehaviour = {
   name: 'on-off',
   lies: true,
@@ -52,7 +49,7 @@ const ON_OFF: WorkerBehaviour = {
   outgoing: (_, __, message) => (message.commit === undefined ? [message] : [message, { settleRequest: {} }])
 }
 
-/** All members give the same wrong answer. */
+/** All colluders return the same wrong result. */
 const COALITION: WorkerBehaviour = {
   name: 'coalition',
   lies: true,
@@ -60,8 +57,8 @@ const COALITION: WorkerBehaviour = {
 }
 
 /**
- * Members tell each other what they were leased. The first that has a chunk decides: it lies when another member has
- * it too, or when it is trusted; whoever gets the chunk later says the same, also when it is the one who checks.
+ * Colluders share their leases. The first to run a chunk decides: it cheats if an accomplice also has the chunk, or
+ * sometimes once it has a reputation. Later ones follow, including as verifiers.
  */
 const INFORMED: WorkerBehaviour = {
   name: 'informed-coalition',
@@ -86,14 +83,14 @@ const INFORMED: WorkerBehaviour = {
   }
 }
 
-/** Right when it is the first to run a chunk, wrong when somebody had it before and it may be the one who checks. */
+/** Correct on a chunk's first attempt, wrong on later ones, where it may be the verifier. */
 const LYING_AUDITOR: WorkerBehaviour = {
   name: 'lying-auditor',
   lies: true,
   result: (worker, { id }, app, honest) => (id.epoch > 1 ? lie(worker.name, id.jobId, id.chunk, app) : honest)
 }
 
-/** Never computes: commits to what others committed to, and shows what others showed. */
+/** Never computes: replays other workers' commitments and reveals. */
 const COPIER: WorkerBehaviour = {
   name: 'copier',
   lies: true,
@@ -131,7 +128,7 @@ const WITHHOLDER: WorkerBehaviour = { name: 'withholder', lies: false, withholds
 
 const HOARDER: WorkerBehaviour = { name: 'hoarder', lies: false, result: () => 'never' }
 
-/** Says again, now and then, anything it ever said. */
+/** Randomly replays its earlier messages. */
 const REPLAYER: WorkerBehaviour = {
   name: 'replayer',
   lies: false,
@@ -145,7 +142,7 @@ const REPLAYER: WorkerBehaviour = {
   }
 }
 
-/** Commits twice to different things, and shows the files of another result. */
+/** Sends two conflicting commitments per attempt. */
 const EQUIVOCATOR: WorkerBehaviour = {
   name: 'equivocator',
   lies: true,
@@ -159,7 +156,7 @@ const EQUIVOCATOR: WorkerBehaviour = {
   }
 }
 
-/** Breaks some of the bytes it sends: what still decodes reaches the core. */
+/** Corrupts random outgoing bytes. Whatever still decodes reaches the core. */
 const GARBLER: WorkerBehaviour = {
   name: 'garbler',
   lies: true,
@@ -171,7 +168,7 @@ const GARBLER: WorkerBehaviour = {
   }
 }
 
-/** Lies, and comes back under a new name when it is caught. */
+/** Cheats, and returns under a new identity when detected. */
 const WHITEWASHER: WorkerBehaviour = {
   ...LIAR,
   name: 'whitewasher',
@@ -197,7 +194,7 @@ export const ATTACKERS: readonly WorkerBehaviour[] = [
   WHITEWASHER
 ]
 
-/** What a coordinator says beyond, or instead of, what its core decided. */
+/** Adds to or replaces the messages of a coordinator's core. */
 export interface CoordinatorBehaviour {
   readonly name: string
   readonly honest: boolean
@@ -206,7 +203,7 @@ export interface CoordinatorBehaviour {
 
 export const HONEST_COORDINATOR: CoordinatorBehaviour = { name: 'honest', honest: true }
 
-/** A receipt of the same number for less. */
+/** A receipt with the same sequence number and a lower total. */
 function another(wire: Receipt, name: string): Receipt {
   const signer = simulatedSigner(name)
   const { receipt } = receiptFromWire(wire, signer)
@@ -214,8 +211,8 @@ function another(wire: Receipt, name: string): Receipt {
 }
 
 /**
- * Leases twice, leases in the name of an earlier life, makes verdicts up, recalls what is done, signs receipts that
- * contradict each other, and does not pay.
+ * Duplicates leases, uses stale incarnations, forges verdicts, recalls finished work, signs conflicting receipts and
+ * withholds payment.
  */
 export const BYZANTINE_COORDINATOR: CoordinatorBehaviour = {
   name: 'byzantine',
@@ -245,9 +242,7 @@ export const BYZANTINE_COORDINATOR: CoordinatorBehaviour = {
   }
 }
 
-/**
- * Audits what it likes, and shows other lots than those it was bound to, or other results than those that were drawn.
- */
+/** Rigs audits: discloses secrets other than those it committed to, or a sample other than the one drawn. */
 const RIGGER: CoordinatorBehaviour = {
   name: 'rigger',
   honest: false,
@@ -261,7 +256,7 @@ const RIGGER: CoordinatorBehaviour = {
   }
 }
 
-/** Takes right results for wrong without saying why, and keeps the money. */
+/** Rejects correct results without evidence and withholds payment. */
 const THIEF: CoordinatorBehaviour = {
   name: 'thief',
   honest: false,
@@ -271,7 +266,7 @@ const THIEF: CoordinatorBehaviour = {
   }
 }
 
-/** Does the same, and signs for made-up results as its evidence. */
+/** Rejects correct results with forged evidence and withholds payment. */
 const SLANDERER: CoordinatorBehaviour = {
   name: 'slanderer',
   honest: false,
@@ -293,7 +288,7 @@ function refused(verdict: Verdict): Verdict {
   }
 }
 
-/** Evidence whose witness is the coordinator itself, with a result that nobody had. */
+/** Evidence with the coordinator as witness of a fabricated result. */
 function madeUp({ state, name, world }: SimulatedCoordinator, { attempt: id }: Verdict): Evidence | undefined {
   const job = state?.jobs.get(id?.jobId ?? '')
   const chunk = job?.chunks[id?.chunk ?? 0]

@@ -6,7 +6,7 @@ import type { WorkerState } from '../../../src/worker/state.ts'
 import { must } from './violation.ts'
 import type { World } from './world.ts'
 
-/** What a coordinator promises its workers is what it posted to them, and both sides agree as far as both know. */
+/** Checks that receipts match posted amounts and that both ends of each channel agree on their common prefix. */
 export function auditChannels(world: World, coordinator: CoordinatorState): void {
   const honest = world.coordinator(coordinator.self)?.behaviour.honest === true
   must(
@@ -62,7 +62,7 @@ function agree(coordinator: CoordinatorState, worker: WorkerState): void {
   )
 }
 
-/** When nothing is on its way any more, a worker that is there has every receipt. */
+/** Checks that a connected worker has every receipt once no messages are in flight. */
 export function auditDelivered(coordinator: CoordinatorState, worker: WorkerState): void {
   const ours = channelOf(coordinator, worker.self)
   const { channel: theirs } = recordOf(worker, coordinator.self)

@@ -16,19 +16,19 @@ import type { SimulatedCoordinator, Submission } from './coordinator.ts'
 import { isRight } from './truth.ts'
 import { must } from './violation.ts'
 
-/** Memory and disk are compared after every so many turns. */
+/** Turns between comparisons of memory and disk. */
 const COMPARED = 8
 
-/** Watches one coordinator for its whole life: what it has in memory after every turn, and what reaches its disk. */
+/** Checks one coordinator's invariants across restarts: in memory after every turn, and on every disk write. */
 export class CoordinatorAudit {
   readonly #node: SimulatedCoordinator
   readonly #ledger: LedgerAudit
   #turns = 0
   #incarnation = 0
-  /** units each worker was told it is owed, by worker */
+  /** Units granted to each worker. */
   readonly entitled = new Map<string, bigint>()
   readonly #told = new Set<string>()
-  /** chunks whose decided value is wrong, as `jobId/chunk`: a quorum of liars agreed */
+  /** Chunks (`jobId/chunk`) decided wrongly by a quorum of malicious workers. */
   readonly wrong = new Set<string>()
 
   readonly #outvoted = new Set<string>()
@@ -38,7 +38,7 @@ export class CoordinatorAudit {
     this.#ledger = new LedgerAudit(node.name)
   }
 
-  /** A start: nothing that was accepted may be gone, and the incarnation is new. */
+  /** On start, no accepted job may be lost and the incarnation must be new. */
   onLoaded(state: CoordinatorState): void {
     must(
       state.incarnation > this.#incarnation,
@@ -55,7 +55,7 @@ export class CoordinatorAudit {
     }
   }
 
-  /** After every turn, when it is written and before its messages leave. */
+  /** Runs after a turn is written and before its messages are sent. */
   onTurn(state: CoordinatorState): void {
     if (++this.#turns % COMPARED === 0) {
       for (const job of state.jobs.values()) this.#onDisk(job)
@@ -145,7 +145,7 @@ export class CoordinatorAudit {
     )
   }
 
-  /** What was decided is on the disk; what a restart may forget is left aside. */
+  /** Checks that durable state matches the disk, ignoring fields that a restart may lose. */
   #onDisk(job: Job): void {
     const { record } = job
     const stored = this.#node.disk.peek(JOBS.key(record.id))
@@ -168,7 +168,7 @@ export class CoordinatorAudit {
     }
   }
 
-  /** A chunk that is not done is found again by something. */
+  /** Checks that every unfinished chunk is tracked by some index. */
   #notLost(job: Job, chunk: Chunk): void {
     const where = (what: string) => (): string => `${job.record.id}/${chunk.index} is ${chunk.state}, and ${what}`
     const open = chunk.attempts.some(attempt => attemptIsOpen(attempt.state))
@@ -218,7 +218,7 @@ export class CoordinatorAudit {
       if (attempt.price > 0n) unpaid.set(attempt.worker, (unpaid.get(attempt.worker) ?? 0n) + attempt.price)
       this.#entitle(attempt.holdId, attempt.worker, attempt.price)
     }
-    // its pay was set and told, and in the same turn another late result put the chunk in dispute again
+    // Its pay was set and announced, then another late result reopened the dispute in the same turn.
     if (attempt.state === 'REVEALED' && chunk.disputed && attempt.mostMs === undefined)
       this.#entitle(attempt.holdId, attempt.worker, attempt.price)
   }
@@ -229,7 +229,7 @@ export class CoordinatorAudit {
     this.entitled.set(worker, (this.entitled.get(worker) ?? 0n) + price)
   }
 
-  /** A batch reached the disk: the money it moves must be moved once, and for the value that was decided. */
+  /** Checks that a written batch moves funds only once, and only for the decided value. */
   onApplied(writes: readonly Write[]): void {
     const chunks = new Map<string, Chunk>()
     for (const { key, value } of writes) {
@@ -253,7 +253,7 @@ export class CoordinatorAudit {
     if (app !== undefined && !isRight(jobId, index, app, value)) this.#outvoted.add(`${jobId}/${index}`)
   }
 
-  /** True once liars have agreed on a wrong value: honest workers were told that theirs is wrong, with evidence. */
+  /** True once colluders have won a vote, so that honest workers were rejected with evidence. */
   get wasFooled(): boolean {
     return this.#outvoted.size > 0
   }
@@ -265,7 +265,7 @@ export class CoordinatorAudit {
 
   #paid(entry: Entry, chunks: ReadonlyMap<string, Chunk>): void {
     for (const { kind, holdId = '', ref } of entry.transfers) {
-      // sums for own machines: each result counts when its chunk is decided
+      // Own workers are posted in aggregate. Their results are counted when each chunk is decided.
       if (kind !== 'post' || ref.note === 'own machine') continue
       const chunk = chunks.get(`${ref.job ?? ''}/${ref.chunk ?? -1}`)
       const attempt = chunk?.attempts.find(one => one.epoch === ref.epoch)
@@ -289,7 +289,7 @@ export class CoordinatorAudit {
     }
   }
 
-  /** A wrong value is decided only where a quorum of liars agreed on it and nobody trusted was asked. */
+  /** A wrong value may be decided only by a quorum of malicious workers without a trusted vote. */
   #decided(jobId: string, chunk: Chunk): void {
     for (const { own, state, epoch, worker, price } of chunk.attempts)
       if (own === true && state === 'SETTLED') this.#entitle(`${jobId}/${chunk.index}/${epoch}`, worker, price)
@@ -305,7 +305,7 @@ export class CoordinatorAudit {
     this.wrong.add(`${jobId}/${chunk.index}`)
   }
 
-  /** The assembler reads what is on the disk: each chunk's right result, or one that is counted as wrong. */
+  /** Checks that the stored result of each chunk is correct, or already recorded as wrong. */
   onAssembled(
     jobId: string,
     { app, chunks, record }: Submission,

@@ -25,19 +25,19 @@ import { type AppShape, opinion, truth } from './truth.ts'
 import type { World } from './world.ts'
 
 const OPENING = 10n ** 15n
-/** Between two rounds over the ledger, virtual milliseconds. */
+/** Interval between ledger maintenance rounds, in virtual ms. */
 const ROUND_MS = 5000
 
-/** A job that its user has handed in. */
+/** A submitted job. */
 export interface Submission {
   readonly record: JobRecord
   readonly app: AppShape
   readonly chunks: number
-  /** the user was told it is accepted */
+  /** Whether the submission was acknowledged. */
   accepted: boolean
 }
 
-/** A coordinator with everything around its core: engines, blob store, reference runs, user. */
+/** A coordinator core with simulated engines, blob store, reference runs and user. */
 export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Turn> {
   state: CoordinatorState | undefined
   readonly submissions = new Map<string, Submission>()
@@ -45,15 +45,14 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
   readonly audit: CoordinatorAudit
   readonly signer: Signer
   readonly #config: CoordinatorConfig
-  /** content here; what was not synced is lost with the process */
-  /** how often each job has ended */
+  /** How often each job has ended. */
   readonly #ends = new Map<string, number>()
   readonly #blobs = new Set<string>()
-  readonly #unsynced = new Set<string>()
+  readonly #unsynced = new Set<string>() // lost on a crash
   /** survives the process, as its disk does */
   readonly archive = new MemoryArchive()
   #keeping: AbortController | undefined
-  /** reveals whose content is on its way */
+  /** Reveals whose content is in transit. */
   readonly #coming = new Set<string>()
 
   constructor(world: World, name: string, config: CoordinatorConfig, behaviour: CoordinatorBehaviour) {
@@ -77,7 +76,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     })
   }
 
-  /** The user hands a job in, and again until it is accepted. */
+  /** Submits a job, retrying until it is accepted. */
   submit(submission: Submission): void {
     this.submissions.set(submission.record.id, submission)
     this.#offer(submission)
@@ -91,7 +90,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     })
     if (!this.alive || this.paused) return
     if (this.disk.peek(JOBS.key(record.id)) !== undefined) submission.accepted = true
-    // the record is the core's from here on: another try gets another one
+    // The core takes ownership of the record, so each try passes a copy.
     else
       this.request({ kind: 'submit', record: { ...record } }, refused => {
         if (refused === undefined) submission.accepted = true
@@ -135,7 +134,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     this.#keeping = undefined
   }
 
-  /** As the real node: rounds over the ledger, one at a time, from time to time and after a checkpoint. */
+  /** Runs ledger maintenance periodically, one round at a time, like the real node. */
   #keepLedger(): void {
     const keeper = new LedgerKeeper({
       state: this.#core(),
@@ -200,7 +199,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     return this.state
   }
 
-  /** As the real receiver: what a reveal carries is stored before the core is told, or is lost. */
+  /** Like the real receiver, stores a reveal's inline content before notifying the core, or loses the reveal. */
   #receive(peer: string, message: Message): void {
     const attempt = message.reveal?.attempt
     const files = message.reveal?.files ?? []
@@ -304,7 +303,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     const { dice } = this.world
     const { app, chunks } = this.#submission(jobId)
     const step = dice.whole(1, chunks)
-    // one after the other, as the cutter says them, however long the process is paused in between
+    // Emit chunks in order, like the partitioner, however long the process is paused.
     const say = (first: number, wait: number): void => {
       this.#later(jobId, wait, () => {
         if (first >= chunks) {
@@ -322,7 +321,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     say(0, dice.whole(1, 200))
   }
 
-  /** Every file in turn, from whoever has it. */
+  /** Fetches files sequentially from any worker that has them. */
   #fetch(
     jobId: string,
     from: string[],
@@ -361,9 +360,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     })
   }
 
-  /**
-   * One result after the other is brought here, then the app's script says what it thinks of them, if it can be run.
-   */
+  /** Fetches the results sequentially, then runs the result checker, which may be unavailable. */
   #checkResults(jobId: string, chunk: number, results: readonly ResultToCheck[], fetched: number): void {
     const values = results.map(({ value }) => value)
     const result = results[fetched]
@@ -393,7 +390,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     this.#unsynced.clear()
   }
 
-  /** Reads every result back from the disk, as the real assembler does: what is missing there is missing. */
+  /** Reads every result from disk, like the real assembler. */
   #assemble(jobId: string): void {
     const job = this.state?.jobs.get(jobId)
     if (job === undefined) return
@@ -408,8 +405,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     this.post({ kind: 'assembled', jobId, outputs: 1 })
   }
 
-  /** A step of a job, which ends with the job and with the process. */
-  /** What is begun for a job ends with it, though it may be retried meanwhile. */
+  /** Schedules a job step. It is cancelled by a crash or the end of the job, even if the job is then retried. */
   #later(jobId: string, ms: number, run: () => void): void {
     const ends = this.#ends.get(jobId)
     this.later(ms, () => {

@@ -1,22 +1,22 @@
 import type { Dice } from '../../../src/cluster/chaos/dice.ts'
 import type { Store, Write } from '../../../src/model/services.ts'
 
-/** How a disk answers at the moment. `full` and `fsync` refuse every batch. */
+/** Current disk behaviour. `full` and `fsync` reject every batch. */
 export type DiskState = 'fast' | 'slow' | 'full' | 'fsync'
 
 export interface DiskHooks {
   readonly after: (ms: number, run: () => void) => void
-  /** something was resolved: microtasks must run before the next event */
+  /** Signals a resolved promise: microtasks must run before the next event. */
   readonly touch: () => void
-  /** where the process is to die, if its time has come; the process is dead when this returns true */
+  /** Crash point. Returns true if the process was killed here. */
   readonly dies: (when: 'before-write' | 'after-write') => boolean
-  /** told of every batch that reached the platter */
+  /** Called for every persisted batch. */
   readonly onApplied: (writes: readonly Write[]) => void
 }
 
 /**
- * One node's store on a virtual disk: batches are atomic, one that was
- * acknowledged survives everything, one in flight at a crash survives by chance.
+ * A node's store on a virtual disk. Batches are atomic and durable once acknowledged. One in flight at a crash may or
+ * may not survive.
  */
 export class SimulatedDisk implements Store {
   state: DiskState = 'fast'
@@ -34,7 +34,7 @@ export class SimulatedDisk implements Store {
     return Promise.resolve(this.#data.get(key))
   }
 
-  /** What is stored, for checks. */
+  /** Synchronous read for invariant checks. */
   peek(key: string): string | undefined {
     return this.#data.get(key)
   }
@@ -59,7 +59,7 @@ export class SimulatedDisk implements Store {
     const { dies, after } = this.#hooks
     if (dies('before-write')) return new Promise(() => undefined)
     if (this.state === 'full' || this.state === 'fsync') {
-      // a failed fsync says nothing about what reached the platter
+      // After a failed fsync, the data may or may not be persisted.
       if (this.state === 'fsync' && this.#dice.chance(0.5)) this.#apply(writes)
       return Promise.reject(new Error(this.state === 'full' ? 'no space left on device' : 'fsync failed'))
     }
@@ -85,7 +85,7 @@ export class SimulatedDisk implements Store {
     return Promise.resolve()
   }
 
-  /** The process died: what was being written is there, or not. */
+  /** Simulates a crash: each in-flight batch is randomly applied or lost. */
   crash(): void {
     const inFlight = this.#inFlight
     this.#inFlight = new Set()

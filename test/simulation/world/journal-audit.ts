@@ -5,10 +5,7 @@ import type { SimulatedCoordinator } from './coordinator.ts'
 import { simulatedSigner } from './signer.ts'
 import { must } from './violation.ts'
 
-/**
- * What the archive and the disk have of the journal is one chain from the first entry on, and comes to the balances in
- * memory.
- */
+/** Checks that the archived and stored journal form one complete chain that replays to the balances in memory. */
 export async function auditJournal({ name, state, disk, archive, world }: SimulatedCoordinator): Promise<void> {
   if (state === undefined) return
   const told = await checkJournal(journalLines(disk, archive), simulatedSigner(name)).catch(

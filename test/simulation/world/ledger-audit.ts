@@ -19,7 +19,7 @@ interface LastReceipt {
   readonly cumulative: bigint
 }
 
-/** Watches one coordinator's journal and receipts as they reach its disk, and its ledger in memory. */
+/** Checks one coordinator's journal and receipts as they are written, and its in-memory ledger. */
 export class LedgerAudit {
   readonly #name: string
   readonly #holds = new Map<string, KnownHold>()
@@ -31,9 +31,7 @@ export class LedgerAudit {
     this.#name = name
   }
 
-  /**
-   * I6, I10, I3: every entry follows the one before, no command is done twice, every hold is taken once and ends once.
-   */
+  /** I6, I10, I3: entries form a chain, no command is applied twice, and each hold is created and closed once. */
   onEntry(entry: Entry): void {
     must(
       entry.seq === this.#head.seq + 1 && entry.prevHash === this.#head.hash && entryIsIntact(entry),
@@ -75,7 +73,7 @@ export class LedgerAudit {
     }
   }
 
-  /** I7: the receipts of a batch number on, never fall, and cover each posted hold once, for what it is. */
+  /** I7: receipts are consecutive, never decrease, and cover each posted hold once at its amount. */
   onReceipts(writes: readonly Write[], signer: CoordinatorState['signer']): void {
     for (const { key, value } of writes) {
       if (!key.startsWith(UNACKED_RECEIPTS.key('')) || value === undefined) continue
@@ -138,7 +136,7 @@ export class LedgerAudit {
     }
   }
 
-  /** The ledger on the disk is the one in memory. */
+  /** Checks that the stored ledger matches the one in memory. */
   onDisk(ledger: Ledger, peek: (key: string) => string | undefined): void {
     for (const account of ledger.accounts()) {
       must(

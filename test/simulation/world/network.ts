@@ -4,7 +4,7 @@ import { validateMessage } from '../../../src/protocol/validate.ts'
 import { Violation } from './violation.ts'
 import type { World } from './world.ts'
 
-/** What may befall messages, each a probability per message. */
+/** Per-message fault probabilities. */
 export interface Weather {
   readonly drop: number
   readonly delay: number
@@ -15,7 +15,7 @@ export interface Weather {
 
 export const CLEAR: Weather = { drop: 0, delay: 0, duplicate: 0, reorder: 0, corrupt: 0 }
 
-/** What a node does when a connection comes and goes, and with what it is told. */
+/** A node's connection and message callbacks. */
 export interface Endpoint {
   readonly alive: () => boolean
   readonly pausedUntil: () => number
@@ -42,9 +42,8 @@ interface Link {
 }
 
 /**
- * Connections between nodes as TCP and the control protocol give them: one
- * ordered stream per pair, opened with Hellos, found broken after a while, and
- * dialled again. Bad weather makes it worse than TCP is.
+ * Models TCP and the control protocol: one ordered stream per pair, a Hello handshake, delayed failure detection and
+ * redialling. Injected faults go beyond what TCP allows.
  */
 export class SimulatedNetwork {
   weather = CLEAR
@@ -60,7 +59,7 @@ export class SimulatedNetwork {
     this.#endpoints.set(name, endpoint)
   }
 
-  /** Lets two nodes find each other; they are kept connected from now on. */
+  /** Connects two nodes and redials whenever they disconnect. */
   introduce(a: string, b: string): void {
     const link: Link = { sides: [newSide(a), newSide(b)], generation: 0, open: false }
     this.#links.set(`${a}|${b}`, link)
@@ -92,7 +91,7 @@ export class SimulatedNetwork {
     }
     const slow = dice.chance(weather.delay) ? dice.whole(100, 8000) : dice.whole(1, 5)
     const copies = dice.chance(weather.duplicate) ? 2 : 1
-    // content that travels inside a message is stored before the core is told
+    // Inline content is stored before the core sees its message, so other messages can overtake it.
     const overtaken =
       dice.chance(weather.reorder) ||
       ((message.lease !== undefined || message.reveal !== undefined) && dice.chance(0.2))
@@ -110,7 +109,7 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Frames from one node to another no longer arrive until unblocked. `why` tells partitions apart. */
+  /** Blocks frames in one direction until unblocked. `why` identifies the partition. */
   block(from: string, to: string, why: string): void {
     const link = this.#find(from, to)
     if (link === undefined) return
@@ -139,7 +138,7 @@ export class SimulatedNetwork {
     }
   }
 
-  /** A node died: its connections are gone, and the others notice sooner or later. */
+  /** Drops a dead node's connections. Its peers notice after a delay. */
   died(name: string): void {
     for (const link of this.#links.values()) {
       const side = link.sides.find(one => one.name === name)

@@ -6,7 +6,7 @@ import { SimulatedDisk } from './disk.ts'
 import { Violation } from './violation.ts'
 import type { World } from './world.ts'
 
-/** Where in a turn a process is to die. */
+/** The point in a turn at which a process crashes. */
 export type DeathPoint = 'now' | 'before-write' | 'after-write' | 'half-spoken'
 
 interface TurnShape {
@@ -16,16 +16,13 @@ interface TurnShape {
 
 const SILENT = createLogger('silent')
 
-/**
- * One node: the production loop around a production core, on a virtual disk and clock. It may freeze, die and come
- * back.
- */
+/** One node: the production event loop and core on a virtual disk and clock. It can pause, crash and restart. */
 export abstract class SimulatedProcess<E extends { readonly kind: string }, T extends TurnShape> {
   readonly name: string
   readonly disk: SimulatedDisk
-  /** milliseconds the machine's clock is off; a process goes by what it was at its start */
+  /** Clock skew in ms. A process keeps the value from its start. */
   clockOffset = 0
-  /** counts starts and ends: what an earlier life planned is void */
+  /** Incremented on each start and crash to invalidate earlier callbacks. */
   life = 0
   readonly world: World
   #loop: EventLoop<E, T> | undefined
@@ -76,7 +73,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
   protected abstract begin(now: number): T
   protected abstract step(turn: T, event: E): void
   protected abstract finish(turn: T): void
-  /** events that are refused by throwing; any other throw is a defect */
+  /** Whether the core may reject this event by throwing. Any other exception is a bug. */
   protected abstract mayRefuse(event: E): boolean
   /** after the writes, before the messages */
   protected abstract onTurn(turn: T): void
@@ -86,7 +83,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
   protected abstract outgoing(peer: string, message: Message): readonly Message[]
   protected abstract effects(turn: T): void
 
-  /** Starts from what the disk has. */
+  /** Starts from the stored state. */
   boot(): void {
     const life = ++this.life
     this.#clock = this.clockOffset
@@ -106,7 +103,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
       })
   }
 
-  /** Ends at once, whatever it was doing; it comes back after a while unless it is gone for good. */
+  /** Crashes immediately and restarts after a delay, unless it has left permanently. */
   crash(why: string): void {
     this.life++
     this.#loop = undefined
@@ -125,20 +122,20 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
     })
   }
 
-  /** Dies and never comes back. */
+  /** Crashes without restarting. */
   leave(why: string): void {
     this.#restart = false
     this.crash(why)
   }
 
-  /** Dies at this point of its next turn, or at once. */
+  /** Crashes now or at the given point of its next turn. */
   kill(at: DeathPoint): void {
     if (!this.alive) return
     if (at === 'now') this.crash('killed')
     else this.#death = at
   }
 
-  /** Does nothing for a while; what comes in waits. */
+  /** Suspends the process and queues incoming events. */
   pause(ms: number): void {
     if (!this.alive) return
     this.#pausedUntil = this.world.now + ms
@@ -148,7 +145,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
     })
   }
 
-  /** Goes on before its time, and does not die as it was meant to. */
+  /** Cancels any pause or pending crash. */
   spare(): void {
     this.#death = undefined
     if (!this.paused) return
@@ -174,7 +171,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
     this.#loop.post(event)
   }
 
-  /** Hands a request in; told when it is on disk. Never told when the node dies first. */
+  /** Submits a request and calls back once it is durable, or never if the node crashes first. */
   request(event: E, then: (refused: Error | undefined) => void): void {
     if (this.#loop === undefined) return
     this.world.touch()
@@ -189,7 +186,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
     )
   }
 
-  /** Runs something later in this life; a frozen node does it when it thaws. */
+  /** Schedules a callback, which a pause defers and a crash cancels. */
   later(ms: number, run: () => void): void {
     const life = this.life
     const go = (): void => {

@@ -7,7 +7,7 @@ import type { SimulatedCoordinator } from './coordinator.ts'
 import { simulatedSigner } from './signer.ts'
 import { must } from './violation.ts'
 
-/** Every job that ended has a receipt, which holds and says of every worker what the ledger says. */
+/** Checks that every ended job has a valid receipt whose payments match the ledger. */
 export async function auditReceipts({ name, state, disk, archive, world }: SimulatedCoordinator): Promise<void> {
   if (state === undefined) return
   const posted = new Map<string, bigint>()

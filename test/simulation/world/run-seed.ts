@@ -18,13 +18,13 @@ import { must, Violation } from './violation.ts'
 import { World } from './world.ts'
 
 /**
- * Virtual time after the last fault in which every job must have ended or say what it waits for: a hoarder may keep
- * every chunk of a job once, each until its lease ends.
+ * Virtual time after the last fault within which every job must end or report a stall. It allows a hoarder to hold
+ * every chunk once until its lease expires.
  */
 const LIVENESS_MS = 1_800_000
-/** A job that says it waits, and what for, for this long after the faults, will wait for ever here. */
+/** A job that stays stalled this long after the faults counts as permanently stalled. */
 const STALLED_MS = 60_000
-/** Within this time the last dead nodes are back, and the last messages have arrived. */
+/** Time for crashed nodes to restart and the last messages to arrive. */
 const QUIET_MS = 20_000
 
 export interface SeedResult {
@@ -46,7 +46,7 @@ export async function runSeed(seed: number, print?: (line: string) => void): Pro
   return await runScenario(seed, scenarioOf, print)
 }
 
-/** The same for a network that is given, or drawn by the seed's dice; the seed decides the rest. */
+/** Like `runSeed`, for a custom scenario. The seed determines all remaining randomness. */
 export async function runScenario(
   seed: number,
   planned: (dice: Dice) => Scenario,
@@ -87,7 +87,7 @@ async function play(world: World, scenario: Scenario): Promise<void> {
   world.tickMs = 1000
   await awaitEnds(world)
   await world.run(world.now + QUIET_MS)
-  // what was lost is said again
+  // Allow lost messages to be retransmitted.
   await world.run(world.now + 30_000)
   checkEnd(world, scenario)
   for (const coordinator of world.coordinators) if (coordinator.behaviour.honest) await auditReceipts(coordinator)
@@ -136,7 +136,7 @@ function planJob(world: World, plan: PlannedJob, index: number): void {
   }
 }
 
-/** Every job ends, or says for a good while what it waits for. */
+/** Waits until every job has ended or stalled for `STALLED_MS`. */
 async function awaitEnds(world: World): Promise<void> {
   const heldSince = new Map<string, number>()
   const done = (): boolean =>
@@ -240,7 +240,7 @@ function checkEnd(world: World, { troubles }: Scenario): void {
   }
 }
 
-/** What honest workers have made of coordinators that are not. */
+/** Counts the honest workers that refuse Byzantine coordinators, and checks that every strike has an incident. */
 function countOpinions(world: World): void {
   for (const { name, behaviour, state } of world.coordinators) {
     for (const worker of world.honestWorkers) {
@@ -261,7 +261,7 @@ function countOpinions(world: World): void {
   }
 }
 
-/** Why a job may stand still, in figures. */
+/** Diagnostic dump of a job that makes no progress. */
 function describe(state: CoordinatorState, job: Job): string {
   const { record } = job
   const chunks = job.chunks.filter(

@@ -10,10 +10,7 @@ export interface SeedRange {
   readonly processes?: number
 }
 
-/**
- * Runs seeds on all cores and tells of each as it ends, in any order; none is begun any more once `onResult` has
- * returned false.
- */
+/** Runs seeds on all cores and reports them in completion order. Starts no more once `onResult` returns false. */
 export async function runSeeds(
   { first, count, processes }: SeedRange,
   onResult: (result: SeedResult) => boolean

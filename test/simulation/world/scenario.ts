@@ -11,23 +11,23 @@ import { CLEAR, type Weather } from './network.ts'
 import type { AppShape } from './truth.ts'
 import type { WorkerShape } from './worker.ts'
 
-/** Units that may not do for a whole job. */
+/** A budget, in units, that may not cover a whole job. */
 export const SMALL_BUDGET = 10n ** 6n
 
 export interface PlannedJob {
   readonly at: number
   readonly coordinator: string
   readonly chunks: number
-  /** unset: as many as what is known of the workers asks for */
+  /** Unset for adaptive replication. */
   readonly replicas: number | undefined
-  /** percent; unset: 99. With less, workers are proven after a few results, and run batches alone */
+  /** In percent; default 99. Lower values prove workers after a few results, so they run audited batches. */
   readonly confidence?: number
   readonly budget: bigint
   readonly jobTimeoutS: number
   readonly allowPartial: boolean
   readonly estimateS: number
   readonly app: AppShape
-  /** its user aborts it, or retries it when it failed, at this time */
+  /** When the user aborts the job, or retries it if it has failed. */
   readonly abortAt?: number
   readonly retryAt?: number
 }
@@ -38,11 +38,11 @@ export interface PlannedCoordinator {
   /** can run the app itself, for disputes */
   readonly runsReference: boolean
   readonly trusted: readonly string[]
-  /** its owner's machines */
+  /** Own workers. */
   readonly own?: readonly string[]
 }
 
-/** How often each kind of trouble comes in the time of faults. */
+/** How often each kind of fault is injected during the fault phase. */
 export interface Troubles {
   readonly weather: Weather
   readonly partitions: number
@@ -76,8 +76,7 @@ export const NO_TROUBLES: Troubles = {
 }
 
 /**
- * A network and its troubles. Each kind of trouble and attacker is in some seeds and not in others, so that their mixes
- * differ (swarm testing).
+ * Generates a network and its faults. Each seed enables a different subset of faults and attackers (swarm testing).
  */
 export function scenarioOf(dice: Dice): Scenario {
   const maybe = (probability: number, make: () => number): number => (dice.chance(probability) ? make() : 0)
@@ -97,7 +96,7 @@ export function scenarioOf(dice: Dice): Scenario {
     behaviour: HONEST_COORDINATOR,
     runsReference: dice.chance(0.7),
     trusted: dice.chance(0.2) ? ['w1'] : [],
-    // drawn from what is drawn already, so that a seed keeps the rest of its network
+    // Derived from an existing draw, so the rest of the seed's scenario is unaffected.
     own: [[], ['w2'], ['w1', 'w2']][faultsForMs % 3] ?? []
   }))
   if (dice.chance(0.2))
@@ -169,8 +168,8 @@ function jobOf(dice: Dice, coordinator: string, faultsForMs: number, honest: num
 }
 
 /**
- * Some apps bring a script that checks their results, where the coordinator can run it. Drawn from what is drawn
- * already, so that a seed keeps the rest of its network.
+ * Gives some apps a result checker, if the coordinator can run it. Derived from existing draws, so the rest of the
+ * seed's scenario is unaffected.
  */
 function withJudge(job: PlannedJob, runsReference: boolean): PlannedJob {
   const judged = runsReference
@@ -182,8 +181,8 @@ function withJudge(job: PlannedJob, runsReference: boolean): PlannedJob {
 }
 
 /**
- * Every other job that leaves the number of replicas open is content with workers that are proven soon, so that batches
- * meet faults too. Drawn from what is drawn already.
+ * Lowers the confidence of half the adaptive jobs, so that workers are proven early and audit batches also meet
+ * faults. Derived from existing draws.
  */
 function withBatches(job: PlannedJob): PlannedJob {
   const soon =

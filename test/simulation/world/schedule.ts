@@ -4,7 +4,7 @@ interface Entry {
   readonly run: () => void
 }
 
-/** What is to happen, by virtual time, and by order of planning within a millisecond. A binary heap. */
+/** Event queue: a binary min-heap ordered by virtual time, then by insertion. */
 export class Schedule {
   readonly #heap: Entry[] = []
   #order = 0
@@ -27,7 +27,7 @@ export class Schedule {
     heap[i] = entry
   }
 
-  /** Takes the next event out; undefined when none is left. */
+  /** Removes and returns the next event, if any. */
   next(): { readonly at: number; readonly run: () => void } | undefined {
     const heap = this.#heap
     const first = heap[0]

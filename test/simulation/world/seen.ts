@@ -1,6 +1,6 @@
 import type { Message, Reveal } from '../../../src/protocol/control.ts'
 
-/** What somebody who hears everything on the wire would know: the food of copiers. */
+/** The commitments and reveals visible to an eavesdropper, which copiers replay. */
 export class Seen {
   readonly #commitments = new Map<string, Uint8Array<ArrayBuffer>>()
   readonly #reveals = new Map<string, Reveal>()

@@ -1,10 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { Signer } from '../../../src/model/services.ts'
 
-/**
- * Stands for Ed25519 where tens of thousands of signatures are made: nobody in a simulated world knows the secret of
- * this function.
- */
+/** A fast stand-in for Ed25519, for runs with tens of thousands of signatures. Simulated nodes never forge it. */
 export function simulatedSigner(name: string): Signer {
   return {
     self: name,

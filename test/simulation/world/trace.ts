@@ -2,14 +2,14 @@ import { createHash } from 'node:crypto'
 
 const KEPT = 50
 
-/** What happened, in order: a hash over all of it, and the last lines in words. */
+/** Event trace: a hash of all lines, and the text of the latest ones. */
 export class Trace {
   readonly #hash = createHash('sha256')
   readonly #recent: string[] = []
   readonly #print: ((line: string) => void) | undefined
   #lines = 0
 
-  /** `print` is told every line as it comes. */
+  /** `print` is called for every line. */
   constructor(print?: (line: string) => void) {
     this.#print = print
   }

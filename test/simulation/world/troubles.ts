@@ -7,7 +7,7 @@ type Node = World['workers'][number] | World['coordinators'][number]
 
 const DEATHS: readonly DeathPoint[] = ['now', 'before-write', 'after-write', 'half-spoken']
 
-/** Plans every trouble of the time of faults. */
+/** Schedules all faults of the fault phase. */
 export function planTroubles(world: World, troubles: Troubles, forMs: number): void {
   const { dice, network } = world
   network.weather = troubles.weather
@@ -47,7 +47,7 @@ export function planTroubles(world: World, troubles: Troubles, forMs: number): v
   })
 }
 
-/** The end of all faults: everyone is up, connected and writes; what attackers do goes on. */
+/** Ends fault injection for nodes, network and disks. Attackers stay active. */
 export function calmDown(world: World): void {
   world.calm = true
   world.network.weather = CLEAR
@@ -66,7 +66,7 @@ function disk(world: World, node: Node, state: 'slow' | 'full' | 'fsync', ms: nu
   })
 }
 
-/** Cuts frames between two groups of nodes: one way, both ways, or one node from all. */
+/** Partitions the network: one way, both ways, or by isolating one node. */
 function partition(world: World, ms: number): void {
   const { dice, network } = world
   const why = `partition of event ${world.events}`

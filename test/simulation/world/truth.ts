@@ -7,14 +7,14 @@ export interface AppShape {
   readonly taskMs: number
   /** result files of each chunk */
   readonly files: number
-  /** bytes of each; small ones travel inside messages */
+  /** Bytes per file. Small files are inlined in messages. */
   readonly fileBytes: number
   readonly inputBytes: number
   /** chunks with the same number modulo this have the same result */
   readonly distinct: number
   /** chunks on which the app itself fails, everywhere */
   readonly broken: ReadonlySet<number>
-  /** how results are judged; unset: by their bytes. With a script, right results are of several variants */
+  /** How results are compared; bitwise if unset. With a result checker, correct results have several variants. */
   readonly judged?: 'fuzzy' | 'self-checked'
 }
 
@@ -27,7 +27,7 @@ export interface ResultContent {
 
 const made = new Map<string, ResultContent>()
 
-/** The right result of a chunk: one of several where they need not be the same. */
+/** A chunk's correct result, or one variant of it. */
 export function truth(jobId: string, chunk: number, app: AppShape, variant = 0): ResultContent {
   const which = app.judged === undefined ? 0 : variant % VARIANTS
   return content(`truth ${jobId} ${chunk % app.distinct}${which === 0 ? '' : ` variant ${which}`}`, app)
@@ -37,7 +37,7 @@ export function isRight(jobId: string, chunk: number, app: AppShape, value: stri
   return Array.from({ length: VARIANTS }, (_, variant) => truth(jobId, chunk, app, variant).value).includes(value ?? '')
 }
 
-/** What the app's script says of one result, or of two: of some wrong ones it cannot make anything. */
+/** The result checker's verdict on one or two results. It cannot read some wrong ones. */
 export function opinion(
   jobId: string,
   chunk: number,
@@ -49,7 +49,7 @@ export function opinion(
   return wrong.length === 0 ? 'yes' : 'no'
 }
 
-/** A result that is wrong, the same for everyone who says the same. */
+/** A wrong result, identical for all callers that pass the same `about`. */
 export function lie(about: string, jobId: string, chunk: number, app: AppShape): ResultContent {
   return content(`lie ${about} ${jobId} ${chunk}`, { ...app, files: Math.max(1, app.files) })
 }

@@ -1,4 +1,4 @@
-/** A promise of the system that did not hold. */
+/** A violated invariant. */
 export class Violation extends Error {
   readonly invariant: string
 
@@ -9,7 +9,7 @@ export class Violation extends Error {
   }
 }
 
-/** @throws Violation unless it holds; the text is made only then */
+/** @throws Violation if `holds` is false; the message is built lazily */
 export function must(holds: boolean, invariant: string, what: () => string): void {
   if (!holds) throw new Violation(invariant, what())
 }

@@ -6,7 +6,7 @@ import { must } from './violation.ts'
 import type { SimulatedWorker } from './worker.ts'
 import type { World } from './world.ts'
 
-/** A worker never believes to have earned more than it was granted, and keeps no more than it was leased. */
+/** Checks that a worker's recorded earnings exceed neither what it was granted nor what it was leased. */
 export function auditWorker(world: World, worker: SimulatedWorker, state: WorkerState): void {
   for (const [peer, { amount }] of state.earnings) {
     const coordinator = world.coordinator(peer)

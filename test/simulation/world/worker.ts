@@ -48,7 +48,7 @@ interface RunningTask {
   ended: boolean
 }
 
-/** A worker with everything around its core: a sandbox with slots, and the content of its results. */
+/** A worker core with a simulated sandbox and result storage. */
 export class SimulatedWorker extends SimulatedProcess<WorkerEvent, WorkerTurn> {
   state: WorkerState | undefined
   readonly shape: WorkerShape
@@ -91,7 +91,7 @@ export class SimulatedWorker extends SimulatedProcess<WorkerEvent, WorkerTurn> {
     })
   }
 
-  /** True when the files of its results can be had from it. */
+  /** Whether it would serve this result file. */
   gives(sha256: string): boolean {
     return this.alive && this.shape.behaviour.withholds !== true && this.#blobs.has(sha256)
   }

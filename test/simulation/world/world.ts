@@ -15,11 +15,11 @@ import { SimulatedWorker, type WorkerShape } from './worker.ts'
 const START = 1_800_000_000_000
 const MOST_REENTRIES = 3
 
-/** Nodes, their network and their time; one event after the other, each followed by all it causes at once. */
+/** Discrete-event simulation of nodes, network and clock. Each event's immediate effects finish before the next. */
 export class World {
   now = START
   tickMs = 250
-  /** no faults any more */
+  /** True once fault injection has ended. */
   calm = false
   events = 0
   readonly dice: Dice
@@ -27,7 +27,7 @@ export class World {
   readonly stats = new Stats()
   readonly seen = new Seen()
   readonly network: SimulatedNetwork
-  /** chunks, as `jobId/chunk`, on which a coalition has agreed whether to lie */
+  /** The coalition's decision whether to cheat, by `jobId/chunk`. */
   readonly plots = new Map<string, boolean>()
   readonly coordinators: SimulatedCoordinator[] = []
   readonly workers: SimulatedWorker[] = []
@@ -69,7 +69,7 @@ export class World {
     coordinator.boot()
   }
 
-  /** A worker that finds every coordinator there is. */
+  /** Adds a worker connected to every coordinator. */
   addWorker(name: string, shape: WorkerShape): void {
     const worker = new SimulatedWorker(this, name, shape)
     this.workers.push(worker)
@@ -90,14 +90,14 @@ export class World {
     return this.#behaviours.get(worker)
   }
 
-  /** What an attacker has said so far. */
+  /** The messages that an attacker has sent. */
   readonly memory = (name: string): { peer: string; message: Message }[] => {
     const kept = this.#memories.get(name) ?? []
     this.#memories.set(name, kept)
     return kept
   }
 
-  /** A caught attacker goes away and comes back under another name. */
+  /** Replaces a detected attacker with a new identity. */
   reenter(worker: SimulatedWorker): void {
     if (this.#reentries >= MOST_REENTRIES || !worker.alive) return
     const name = `${worker.name.replace(/'+$/, '')}${"'".repeat(++this.#reentries)}`
@@ -127,7 +127,7 @@ export class World {
     this.#schedule.add(at, run)
   }
 
-  /** A node was given something to do: it does it before the next event. */
+  /** Marks pending microtasks, which run before the next event. */
   touch(): void {
     this.#touched = true
   }
@@ -139,7 +139,7 @@ export class World {
         : new Violation('nothing breaks', error instanceof Error ? (error.stack ?? error.message) : String(error))
   }
 
-  /** Runs a check whose failure ends the world. */
+  /** Runs a check whose failure stops the simulation. */
   guard(check: () => void): void {
     try {
       check()
@@ -149,8 +149,8 @@ export class World {
   }
 
   /**
-   * Lets time pass until `done`, or until the virtual time `until`.
-   * @throws Violation the first promise that does not hold
+   * Advances until `done` or the virtual time `until`.
+   * @throws Violation for the first violated invariant
    */
   async run(until: number, done: () => boolean = () => false): Promise<void> {
     while (this.now < until && !done()) {
