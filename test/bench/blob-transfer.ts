@@ -10,9 +10,8 @@ const MESSAGES = 100_000
 const ROUNDS = 3
 
 /**
- * Two processes on loopback, one measurement after the other. Blob transfer: 256 MiB
- * fetched, hashed and stored, against the same bytes pushed over a bare libp2p
- * stream in writes of 64 KiB and thrown away. Control: signed messages a second.
+ * Two processes on loopback. Compares fetching, hashing and storing 256 MiB with a bare libp2p stream (64 KiB writes,
+ * discarded), then measures signed control messages per second.
  */
 export async function benchBlobTransfer(): Promise<Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))

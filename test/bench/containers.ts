@@ -9,7 +9,7 @@ const run = promisify(execFile)
 const TASKS = 30
 const ROUNDS = 5
 
-/** What a container task costs beyond the app, and how many a machine ends per second, against the engine by itself. */
+/** Container task overhead and throughput, compared with using the container engine directly. */
 export async function benchContainers(): Promise<readonly Figure[]> {
   if (WHY_NOT !== undefined) {
     console.log(`containers: not measured, ${WHY_NOT}`)

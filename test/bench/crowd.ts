@@ -16,10 +16,7 @@ interface Row {
   readonly accepted: number
 }
 
-/**
- * A job of many chunks on a local cluster of as many workers as one machine can be asked for, as "cluster up" starts
- * it.
- */
+/** Runs a large job on a "cluster up" cluster with the maximum number of local workers. */
 export async function benchCrowd(workers = 100, chunks = 10_000): Promise<readonly Figure[]> {
   const dir = join(await mkdtemp(join(tmpdir(), 'nightshift-bench-')), 'cluster')
   const started = performance.now()
@@ -67,7 +64,7 @@ export async function benchCrowd(workers = 100, chunks = 10_000): Promise<readon
   }
 }
 
-/** Memory of every process of this cluster, its sandboxes aside. */
+/** Total RSS of the cluster's processes, excluding sandboxes. */
 async function residentMib(dir: string): Promise<number> {
   let kib = 0
   for (const pid of await readdir('/proc').catch(() => [])) {

@@ -19,10 +19,7 @@ interface Cost {
   readonly bytes: number
 }
 
-/**
- * What it costs a chunk that everything about it is on disk before it is said:
- * the batches of a whole job as the coordinator decides them, each synced alone.
- */
+/** Per-chunk cost of persisting before sending: replays a job's write batches, syncing each separately. */
 export async function benchDurability(): Promise<readonly Figure[]> {
   const batches = batchesOfJob()
   const costs = { plain: [] as Cost[], summed: [] as Cost[], mirrored: [] as Cost[] }
@@ -40,7 +37,7 @@ export async function benchDurability(): Promise<readonly Figure[]> {
     ratio: plain.ms / ms,
     goal
   })
-  return [figure('sums and stamps, no mirror', summed, 0.8), figure('with the mirror', mirrored, 0.5)]
+  return [figure('checksums and log positions, no mirror', summed, 0.8), figure('with the mirror', mirrored, 0.5)]
 }
 
 function batchesOfJob(): readonly (readonly Write[])[] {
@@ -72,7 +69,7 @@ async function openPlain(dir: string): Promise<Opened> {
   }
 }
 
-/** As the durable store writes into its database. */
+/** Writes like the durable store, but without the mirror. */
 async function openSummed(dir: string): Promise<Opened> {
   const level = new Level<string, string>(join(dir, 'state'))
   await level.open()
@@ -118,7 +115,7 @@ async function cost(batches: readonly (readonly Write[])[], open: (dir: string) 
   }
 }
 
-/** Bytes this process has handed to the system to write, as Linux counts them. */
+/** Bytes this process has passed to write calls (Linux only). */
 async function bytesWritten(): Promise<number> {
   return Number(/^wchar: (\d+)$/m.exec(await readFile('/proc/self/io', 'utf8'))?.[1] ?? NaN)
 }

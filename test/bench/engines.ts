@@ -19,10 +19,10 @@ import { benchLogs } from './text-engines.ts'
 const run = promisify(execFile)
 const PACKAGES = fileURLToPath(new URL('../../node_modules', import.meta.url))
 
-/** An engine may take 1.3 times the processor time of its tool. */
+/** An engine may use 1.3 times the CPU time of its underlying tool. */
 const GOAL = 1 / 1.3
 const MIB = 1024 ** 2
-/** However large the input is. */
+/** Independent of input size. */
 const MOST_MIB = 1024
 /** The sandbox kills a sort above this. The peak that it reports can include the page cache. */
 const MAX_SORT_MIB = 512
@@ -34,11 +34,11 @@ interface Spent {
 }
 
 interface Outcome extends Spent {
-  /** what it wrote, in files of this folder */
+  /** Output directory. */
   readonly dir: string
 }
 
-/** Engines that are programs beside their tools used directly on the same input, by processor time. */
+/** Compares the CPU time of sandboxed engines with their underlying tools on the same input. */
 export async function benchEngines(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const executor = await createHostExecutor({ isolation: await detectIsolation(), slots: 1 })
@@ -100,7 +100,7 @@ async function engine(
   return { dir: output, cpuSeconds: usage.cpuMs / 1000, peakMiB: usage.peakMemoryBytes / MIB }
 }
 
-/** Runs a script of Node with the same packages, and asks the system what it took. */
+/** Runs a Node script with the same packages and returns its resource usage. */
 async function directly(dir: string, script: string): Promise<Spent> {
   const file = join(dir, 'direct.cjs')
   const report =
@@ -111,10 +111,9 @@ async function directly(dir: string, script: string): Promise<Spent> {
   return JSON.parse(stdout) as Spent
 }
 
-/** What an engine took: its processor time by that of its tool, and its memory. */
+/** Reports an engine's CPU time relative to its tool, and its peak memory. */
 function figures(name: string, own: Spent, tool: Spent): readonly Figure[] {
-  const told = ({ cpuSeconds, peakMiB }: Spent): string =>
-    `${cpuSeconds.toFixed(1)} s of processor, ${peakMiB.toFixed(0)} MiB`
+  const told = ({ cpuSeconds, peakMiB }: Spent): string => `${cpuSeconds.toFixed(1)} s CPU, ${peakMiB.toFixed(0)} MiB`
   return [
     { name, value: told(own), baseline: told(tool), ratio: tool.cpuSeconds / own.cpuSeconds, goal: GOAL },
     atMost(`${name}, memory`, own.peakMiB, MOST_MIB, 'MiB')
@@ -160,9 +159,9 @@ async function tables(executor: Executor, dir: string): Promise<readonly Figure[
     DUCKDB_MEMORY_MB.sort
   )
   return [
-    ...figures(`range: a table of ${TABLE_MB} MB cut by month`, cut, cutDirectly),
+    ...figures(`range: ${TABLE_MB} MB table split by month`, cut, cutDirectly),
     ...figures('range: the same with a date format', interpreted, cutDirectly),
-    ...figures('sorted: its parts sorted and joined again', sorted, sortedDirectly)
+    ...figures('sorted: sort and merge of the parts', sorted, sortedDirectly)
   ]
 }
 
@@ -197,7 +196,7 @@ async function pictures(executor: Executor, dir: string): Promise<readonly Figur
       `await sharp(${JSON.stringify(picture)}).png({ compressionLevel: 3 }).tile({ size: ` +
       `512, overlap: 16, layout: 'dz', depth: 'one' }).toFile(${JSON.stringify(join(dir, 'tiles.dz'))})`
   )
-  return figures('tiles: a picture of 81 megapixels', cut, cutDirectly)
+  return figures('tiles: 81-megapixel image', cut, cutDirectly)
 }
 
 async function media(executor: Executor, dir: string): Promise<readonly Figure[]> {
@@ -209,8 +208,8 @@ async function media(executor: Executor, dir: string): Promise<readonly Figure[]
   const pieces = ['-f', 'segment', '-segment_time', '60', '-segment_format', 'wav', join(dir, 'piece%d')]
   const copied = await ffmpeg('-i', talk, '-map', '0:a', '-c', 'copy', ...pieces)
   const tool = { cpuSeconds: found.cpuSeconds + copied.cpuSeconds, peakMiB: Math.max(found.peakMiB, copied.peakMiB) }
-  const name = 'audio-silence: a recording of 60 minutes'
-  return [...figures(name, cut, tool), atMost(`${name}, processor time`, cut.cpuSeconds, MOST_SILENCE_S, 's')]
+  const name = 'audio-silence: 60-minute recording'
+  return [...figures(name, cut, tool), atMost(`${name}, CPU time`, cut.cpuSeconds, MOST_SILENCE_S, 's')]
 }
 
 async function video(executor: Executor, dir: string): Promise<readonly Figure[]> {

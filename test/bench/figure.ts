@@ -1,4 +1,4 @@
-/** One line of the benchmark: a figure, the baseline of the same run, and their ratio (more is better). */
+/** A measurement, its baseline from the same run, and their ratio (higher is better). */
 export interface Figure {
   readonly name: string
   readonly value: string
@@ -16,7 +16,6 @@ export function printFigures(figures: readonly Figure[]): void {
   }
 }
 
-/** The middle one: what a noisy machine changes least. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   return sorted[Math.floor(sorted.length / 2)] ?? NaN

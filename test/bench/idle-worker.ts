@@ -7,16 +7,13 @@ import { startNode } from '../support/nodes.ts'
 import type { Figure } from './figure.ts'
 
 const MEASURED_MS = 30_000
-/** Sandboxes have this long to end once they are let go, milliseconds. */
+/** Time allowed for released sandboxes to exit. */
 const PATIENCE_MS = 60_000
 const TICKS_PER_S = 100
 const CPU_PERCENT = 1
 const RSS_MIB = 150
 
-/**
- * What a worker takes that is connected and has no work: its process and all it started, after it has let its sandboxes
- * go.
- */
+/** CPU and memory use of a connected, idle worker's process tree after it has released its sandboxes. */
 export async function benchIdleWorker(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-idle-'))
   const coordinator = await startNode('coordinator', join(dir, 'c'), ['--no-containers'])
@@ -29,7 +26,7 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
     try {
       const pid = worker.process.pid as number
       const ready = await treeOf(pid)
-      // in its first half minute a worker is still busy with its start
+      // Startup work continues for about 30 s.
       await Promise.all([untilAlone(pid), delay(SANDBOX_IDLE_MS)])
       const [before, start] = [await treeOf(pid), performance.now()]
       await delay(MEASURED_MS)
@@ -37,7 +34,7 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
       const percent = ((after.cpuS - before.cpuS) / ms) * 1000 * 100
       return [
         {
-          name: `idle worker: processor time over ${MEASURED_MS / 1000} s`,
+          name: `idle worker: CPU time over ${MEASURED_MS / 1000} s`,
           value: `${percent.toFixed(2)} % of one core`,
           baseline: `goal ${CPU_PERCENT} %`,
           ratio: CPU_PERCENT / percent,
@@ -76,7 +73,7 @@ interface Taken {
   readonly cpuS: number
 }
 
-/** A process and all below it; what has ended counts with its parent. */
+/** Usage of a process tree. Exited children count towards their parent. */
 async function treeOf(root: number): Promise<Taken> {
   let [processes, rssMiB, cpuS] = [0, 0, 0]
   const left = [root]
@@ -100,7 +97,7 @@ async function treeOf(root: number): Promise<Taken> {
           .map(Number)
       )
     } catch (error) {
-      // it has ended since its parent named it
+      // The child exited after it was listed.
       if (pid === root) throw error
     }
   }

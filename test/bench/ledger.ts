@@ -11,27 +11,26 @@ import { type Figure, median } from './figure.ts'
 import { benchRecovery } from './recovery.ts'
 
 const BATCHES = 300
-/** Commands that share one synced batch: as when one comes alone, and as many as ever share one. */
+/** Commands per synced batch: the minimum and the maximum. */
 const GROUPS = [1, 64]
 const ROUNDS = 7
 
-/** The ledger's figures: transfers per second, what durability costs a chunk, and how fast a node is back. */
+/** Measures transfer throughput, per-chunk durability cost and recovery time. */
 export async function benchLedger(): Promise<readonly Figure[]> {
   const figures: Figure[] = []
   for (const group of GROUPS) figures.push(await benchTransfers(group))
   return [...figures, ...(await benchDurability()), ...(await benchRecovery())]
 }
 
-/** One of those compared: takes batch after batch. */
+/** A store under comparison. */
 interface Contestant {
   readonly take: (batch: number) => Promise<void>
   readonly close: () => Promise<void>
 }
 
 /**
- * Transfers decided and made durable, with sums, stamps and mirror, against bare LevelDB taking what they come to in as
- * many synced batches. They take turns batch by batch, each going first as often as the others, so that what else the
- * machine does meets all alike; the middle one of all batches counts.
+ * Compares durable transfers (checksums, log positions, mirror) with the same batches on bare LevelDB. The two
+ * alternate per batch, in rotating order, so background load affects both equally. Reports the median.
  */
 async function benchTransfers(group: number): Promise<Figure> {
   const decided = batchesOf(new Ledger(EMPTY_LEDGER), group)
@@ -46,7 +45,7 @@ async function benchTransfers(group: number): Promise<Figure> {
     })
   const [mine, theirs] = costs.map(middle) as [Cost, Cost]
   return {
-    name: `transfers per second, ${group} a synced batch, decided, summed, stamped and mirrored`,
+    name: `transfers per second, ${group} per synced batch, with checksums and mirror`,
     value: told(mine, group),
     baseline: `bare LevelDB, the same accounts, holds and entries in as many synced batches: ${told(theirs, group)}`,
     ratio: theirs.ms / mine.ms,
@@ -54,7 +53,7 @@ async function benchTransfers(group: number): Promise<Figure> {
   }
 }
 
-/** Of a batch: how long it took, and the processor time, both in milliseconds. */
+/** Wall and CPU time of a batch, in milliseconds. */
 interface Cost {
   readonly ms: number
   readonly cpu: number
@@ -96,7 +95,7 @@ function middle(costs: readonly Cost[]): Cost {
 }
 
 function told({ ms, cpu }: Cost, group: number): string {
-  return `${((group * 1000) / ms).toFixed(0)}/s, ${((cpu * 1000) / group).toFixed(1)} µs of processor time each`
+  return `${((group * 1000) / ms).toFixed(0)}/s, ${((cpu * 1000) / group).toFixed(1)} µs CPU each`
 }
 
 async function inFolder(run: (dir: string) => Promise<void>): Promise<void> {
@@ -141,7 +140,7 @@ function batchesOf(ledger: Ledger, group: number): readonly (readonly Write[])[]
   return Array.from({ length: BATCHES }, (_, i) => batchOf(ledger, i * group, group))
 }
 
-/** The writes of a turn: the last of a key counts. */
+/** The writes of one turn. The last write to a key wins. */
 function batchOf(ledger: Ledger, from: number, group: number): readonly Write[] {
   const writes = new Map<string, Write>()
   for (let i = from; i < from + group; i++) for (const write of holdAndPost(ledger, i)) writes.set(write.key, write)

@@ -22,8 +22,8 @@ import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { answer } from './peer-process.ts'
 
 /**
- * Many workers in one process: each decides, talks and runs chunks as any worker does, over a connection of its own. To
- * be light they keep what they store in memory and share one sandbox.
+ * Hosts many real workers in one process, each with its own connection. They use in-memory stores and share one
+ * sandbox.
  */
 const [folder = '', coordinator = '', ...addresses] = process.argv.slice(2)
 const log = createLogger('error')
@@ -33,7 +33,7 @@ const closers: (() => Promise<void>)[] = []
 
 answer(
   async ({ from, to }) => {
-    // some at a time, because a handshake has a deadline
+    // Start in batches so that handshakes do not time out.
     for (let next = Number(from); next < Number(to); next += 20)
       await Promise.all(
         Array.from({ length: Math.min(20, Number(to) - next) }, async (_, i) => {

@@ -13,8 +13,8 @@ const CHUNKS = 400
 const ONE_WAY_MS = 30
 
 /**
- * A coordinator and workers as processes, each behind a proxy of its own that makes every byte 30 ms late in each
- * direction. Chunks wait at their worker instead of computing: eight machines' work does not fit on one.
+ * Runs coordinator and worker processes behind proxies that add 30 ms each way. Chunks sleep instead of computing,
+ * because one machine cannot do the work of eight.
  */
 async function withCluster<T>(
   extraMs: readonly number[],
@@ -91,7 +91,7 @@ async function runJob(api: Api, chunks: number): Promise<{ readonly makespanMs: 
   const job = await api.waitFor(id, ended, 600_000)
   if (job.state !== 'COMPLETED') throw new Error(`the job ended ${JSON.stringify(job)}`)
   const { times } = (await api.call('GET', `/v1/computing/jobs/${id}/explain`)) as { times: { RUNNING: number } }
-  // three clusters take minutes on a small machine: what is known is said at once
+  // Print progress: the three clusters take minutes on a small machine.
   console.error(`${chunks} chunks in ${times.RUNNING} ms`)
   return { makespanMs: times.RUNNING }
 }
@@ -123,7 +123,7 @@ export async function benchMarket(): Promise<readonly Figure[]> {
   const waits = `chunks wait ${CHUNK_MS} ms at their worker, ${2 * ONE_WAY_MS} ms RTT`
   return [
     {
-      name: `use of ${WORKERS} workers, ${CHUNKS} chunks (${waits})`,
+      name: `utilization of ${WORKERS} workers, ${CHUNKS} chunks (${waits})`,
       value: `${makespanMs.toFixed(0)} ms`,
       baseline: `ideal ${idealMs.toFixed(0)} ms`,
       ratio: idealMs / makespanMs,

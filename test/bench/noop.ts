@@ -7,13 +7,13 @@ import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chu
 const run = promisify(execFile)
 
 const NOOP_CHUNKS = 5000
-/** Programs that run the same tasks, with how many times as many chunks are to be done here. */
+/** Other schedulers, with our target throughput as a multiple of theirs. */
 export const NOOP_PEERS = [
   { name: 'Ray', script: 'ray-noop.py', goal: 2 },
   { name: 'Dask', script: 'dask-noop.py', goal: 5 }
 ] as const
 
-/** Tasks a second of another program; undefined where none of the machine's Pythons has it. */
+/** Another scheduler's tasks per second, or undefined if it is not installed. */
 export async function peerNoops(script: string): Promise<number | undefined> {
   const path = fileURLToPath(new URL(script, import.meta.url))
   for (const python of [process.env['PYTHON'], '/usr/bin/python3', 'python3']) {
@@ -28,7 +28,7 @@ export async function peerNoops(script: string): Promise<number | undefined> {
   return undefined
 }
 
-/** The better of two jobs, after a small one. */
+/** Best of two jobs, after a warm-up. */
 export async function noops(shape?: ClusterShape): Promise<SmallChunks> {
   const [, first, second] = await runSmallChunks([500, NOOP_CHUNKS, NOOP_CHUNKS], shape)
   if (first === undefined || second === undefined) throw new Error('there are no figures')
@@ -40,14 +40,14 @@ export async function benchNoop(): Promise<readonly Figure[]> {
   const { perSecond } = await noops({ areStrangers: true, coordinatorArgs: ['--opening-balance', '1000000'] })
   return [
     {
-      name: 'processor time of a chunk that does nothing',
+      name: 'CPU time per no-op chunk',
       value: `coordinator ${coordinatorMs.toFixed(2)} ms, workers ${workersMs.toFixed(2)} ms`,
       baseline: 'two thirds of a millisecond in all, for 3,000/s on two cores',
       ratio: 0.667 / (coordinatorMs + workersMs),
       goal: 1
     },
     {
-      name: 'such chunks per second on two workers of strangers, all checks on',
+      name: 'no-op throughput on two untrusted workers, full verification',
       value: `${perSecond.toFixed(0)}/s`,
       baseline: 'goal 1,000/s',
       ratio: perSecond / 1000,
@@ -56,20 +56,20 @@ export async function benchNoop(): Promise<readonly Figure[]> {
   ]
 }
 
-/** Memory of the coordinator over a job of many chunks, and what a chunk costs then against one of a few. */
+/** Peak coordinator memory in a large job, and its per-chunk cost relative to a small job. */
 export async function benchMemory(chunks = 100_000): Promise<readonly Figure[]> {
   const [, few, many] = await runSmallChunks([500, 10_000, chunks])
   if (few === undefined || many === undefined) return []
   return [
     {
-      name: `coordinator memory at its peak, ${chunks} chunks`,
+      name: `peak coordinator memory, ${chunks} chunks`,
       value: `${many.peakMiB.toFixed(0)} MiB`,
       baseline: 'limit 500 MiB',
       ratio: 500 / many.peakMiB,
       goal: 1
     },
     {
-      name: `processor time of the coordinator for a chunk, of ${chunks} against 10,000`,
+      name: `coordinator CPU per chunk, ${chunks} chunks relative to 10,000`,
       value: `${many.coordinatorMs.toFixed(2)} ms`,
       baseline: `${few.coordinatorMs.toFixed(2)} ms`,
       ratio: few.coordinatorMs / many.coordinatorMs,

@@ -13,13 +13,13 @@ import { type Figure, median } from './figure.ts'
 const CHUNKS = 100_000
 const TIMES = 3
 const WATCHED_MS = 8000
-/** Turns without and with readers: what else the machine does differs more between two turns than they do. */
+/** Rounds alternate without and with readers. Many are needed, because noise exceeds the effect. */
 const TURNS = 16
 const TURN_MS = 3000
-/** Pages that are read at once: what ten of them cost is lost in what two turns differ by. */
+/** Concurrent readers. The cost of ten would be lost in the noise. */
 const PAGES = 100
 
-/** The page of a coordinator in a real browser, and what open pages cost the coordinator, while a large job runs. */
+/** Measures the dashboard in a real browser, and its cost to the coordinator, during a large job. */
 export async function benchPage(): Promise<readonly Figure[]> {
   if (!hasBrowser) throw new Error('no browser is installed: scripts/prerequisites does that')
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
@@ -47,25 +47,17 @@ export async function benchPage(): Promise<readonly Figure[]> {
     const rate = median(watches.map(({ frames }) => frames))
     const busy = median(watches.map(watched => watched.busy)) * 100
     return [
+      { name: 'dashboard load size', value: `${kib.toFixed(0)} KiB`, baseline: '300 KiB', ratio: 300 / kib, goal: 1 },
+      { name: 'dashboard load time', value: `${ms.toFixed(0)} ms`, baseline: '1000 ms', ratio: 1000 / ms, goal: 1 },
       {
-        name: 'first view of the page',
-        value: `${kib.toFixed(0)} KiB`,
-        baseline: '300 KiB',
-        ratio: 300 / kib,
-        goal: 1
-      },
-      { name: 'until it is there', value: `${ms.toFixed(0)} ms`, baseline: '1000 ms', ratio: 1000 / ms, goal: 1 },
-      {
-        name:
-          `frames a second while a job of ${CHUNKS} chunks runs, ` +
-          `with the thread of the page busy for ${busy.toFixed(0)} %`,
+        name: `frame rate while a job of ${CHUNKS} chunks runs, ` + `main thread utilization ${busy.toFixed(0)} %`,
         value: rate.toFixed(1),
         baseline: '55',
         ratio: rate / 55,
         goal: 1
       },
       {
-        name: 'what ten open pages take of the thread on which the coordinator runs jobs',
+        name: 'coordinator CPU for ten open dashboards',
         value: `${(cores * 100).toFixed(1)} %`,
         baseline: '3 %',
         ratio: 0.03 / cores,
@@ -81,7 +73,7 @@ export async function benchPage(): Promise<readonly Figure[]> {
 }
 
 interface FirstView {
-  /** as they were sent */
+  /** Transfer size. */
   readonly bytes: number
   readonly ms: number
 }
@@ -114,7 +106,7 @@ const doneOf = async (dataDir: string, id: string): Promise<number> =>
   (await askNode<{ job: { run: { chunks: { done: number } } } }>(dataDir, 'GET', `/v1/computing/jobs/${id}`)).job.run
     .chunks.done
 
-/** Frames a second, and the share of its time that the thread of the page computes. */
+/** Frame rate and main-thread utilization. */
 async function watch(page: Page): Promise<{ readonly frames: number; readonly busy: number }> {
   const browser = await page.context().newCDPSession(page)
   await browser.send('Performance.enable', { timeDomain: 'threadTicks' })
@@ -130,7 +122,7 @@ async function watch(page: Page): Promise<{ readonly frames: number; readonly bu
   return { frames, busy: ((await busyS()) - before) / (WATCHED_MS / 1000) }
 }
 
-/** Cores that the coordinator needs beyond what its chunks take, by turns without and with readers. */
+/** Extra coordinator CPU, in cores, for ten open dashboards. */
 async function costOfTenPages(dataDir: string, pid: number, id: string): Promise<number> {
   const costs: number[] = []
   for (let msOfChunk = 0, i = 0; i < TURNS; i++) {
@@ -138,7 +130,7 @@ async function costOfTenPages(dataDir: string, pid: number, id: string): Promise
     setMaxListeners(0, reading.signal)
     const isRead = i % 2 === 1
     const pages = Array.from({ length: isRead ? PAGES : 0 }, async () => await follow(dataDir, id, reading.signal))
-    // the first answers have every chunk
+    // Skip the initial responses, which list every chunk.
     await sleep(1000)
     const [start, busy, done] = [performance.now(), await busyMs(pid), await doneOf(dataDir, id)]
     await sleep(TURN_MS)
@@ -152,7 +144,7 @@ async function costOfTenPages(dataDir: string, pid: number, id: string): Promise
   return Math.max(median(costs), 0.001)
 }
 
-/** Reads what an open page of the job reads. */
+/** Consumes the same event stream as an open job page. */
 async function follow(dataDir: string, id: string, signal: AbortSignal): Promise<void> {
   const { url = '', token = '' } = (await readEndpoint(dataDir)) ?? {}
   try {
@@ -163,7 +155,7 @@ async function follow(dataDir: string, id: string, signal: AbortSignal): Promise
   }
 }
 
-/** Processor time of a process so far; Linux counts it in hundredths of a second. */
+/** CPU time of a process. Linux counts it in 10 ms ticks. */
 async function busyMs(pid: number): Promise<number> {
   const fields = (await readFile(`/proc/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? []
   return (Number(fields[11]) + Number(fields[12])) * 10

@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-/** A helper process of a benchmark that answers one question at a time. */
+/** A benchmark child process that serves one request at a time. */
 export interface PeerProcess {
   readonly ask: <T>(question: Readonly<Record<string, unknown>>) => Promise<T>
   readonly stop: () => Promise<void>
 }
 
-/** Starts `name` of this folder as a process of its own. */
+/** Forks the script `name` in this directory. */
 export function startPeer(name: string, args: readonly string[]): PeerProcess {
   const child = fork(fileURLToPath(new URL(`./${name}${extname(import.meta.url)}`, import.meta.url)), [...args], {
     stdio: ['ignore', 'inherit', 'inherit', 'ipc']
@@ -44,7 +44,7 @@ async function answerOf<T>(child: ChildProcess): Promise<T> {
   }
 }
 
-/** The other side: answers questions until the parent goes, then calls `close`. */
+/** Child side: serves requests until the parent disconnects, then calls `close`. */
 export function answer(
   handle: (question: Record<string, unknown>) => Promise<unknown>,
   close: () => Promise<void>

@@ -23,10 +23,10 @@ import type { Figure } from './figure.ts'
 const CHUNK_COUNT = 100_000
 const GOAL_SECONDS = 60
 const GOAL_BYTES = 1024
-/** what making it may add to the process at its peak, MiB */
+/** Peak RSS growth allowed while creating the receipt. */
 const GOAL_MIB = 256
 
-/** What it costs to make, and to check, the receipt of a job of 100,000 chunks that ran in batches. */
+/** Cost of creating and verifying the receipt of a 100,000-chunk job with batched audits. */
 export async function benchReceipts(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-receipts-'))
   try {
@@ -53,28 +53,28 @@ export async function benchReceipts(): Promise<readonly Figure[]> {
     const mib = peak / 1024 ** 2
     return [
       {
-        name: `making the receipt of ${CHUNK_COUNT} chunks`,
+        name: `creating the receipt of ${CHUNK_COUNT} chunks`,
         value: `${making.toFixed(1)} s`,
         baseline: `goal ${GOAL_SECONDS} s`,
         ratio: GOAL_SECONDS / making,
         goal: 1
       },
       {
-        name: 'memory it takes meanwhile',
+        name: 'peak memory growth',
         value: `${mib.toFixed(0)} MiB`,
         baseline: `goal ${GOAL_MIB} MiB`,
         ratio: GOAL_MIB / mib,
         goal: 1
       },
       {
-        name: 'its size',
+        name: 'receipt size',
         value: `${bytes.toFixed(0)} bytes a chunk`,
         baseline: `goal ${GOAL_BYTES} bytes`,
         ratio: GOAL_BYTES / bytes,
         goal: 1
       },
       {
-        name: `checking it, ${CHUNK_COUNT} attestations included`,
+        name: `receipt verification, ${CHUNK_COUNT} attestations included`,
         value: `${checking.toFixed(1)} s`,
         baseline: `goal ${GOAL_SECONDS} s`,
         ratio: GOAL_SECONDS / checking,

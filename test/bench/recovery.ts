@@ -30,9 +30,7 @@ const JOB = 'j-aaaaaaaaaaaaaaaa'
 const CONFIG = { trusted: new Set<string>(), user: 'local', defaultBudget: 0n, leaseTtlMs: 10_000, platforms: ['wasm'] }
 const QUIET = ['--no-containers', '--log-level', 'debug']
 
-/**
- * From the start of the process until it serves, with a long journal and a job in progress; beside it, with nothing.
- */
+/** Startup time with a long journal and a running job, compared with an empty data directory. */
 export async function benchRecovery(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-recovery-'))
   try {
@@ -47,7 +45,7 @@ export async function benchRecovery(): Promise<readonly Figure[]> {
         ['full', full],
         ['whole', whole]
       ] as const) {
-        // a copy each time: a start changes what it finds
+        // Use a fresh copy, because startup modifies the data.
         const copy = join(dir, 'copy')
         await cp(folder, copy, { recursive: true })
         starts[which].push(await startAndStop(copy, true))
@@ -64,7 +62,7 @@ export async function benchRecovery(): Promise<readonly Figure[]> {
         goal: 1
       },
       {
-        name: 'the same with no checkpoint yet, everything done once more',
+        name: 'recovery without a checkpoint (full replay)',
         value: told(first),
         baseline: 'goal 3 s',
         ratio: 3 / first.seconds,
@@ -81,10 +79,7 @@ interface Start {
   readonly steps: Readonly<Record<keyof typeof STARTED, number>>
 }
 
-/**
- * Seconds from spawning the process until it is ready, and until each step of its start was done. With `job`, its job
- * must be there.
- */
+/** Seconds from spawn to readiness and to each startup step. With `job`, also asserts that the job was restored. */
 async function startAndStop(folder: string, job = false): Promise<Start> {
   const [start, startedAt] = [performance.now(), Date.now()]
   const node = await startNode('coordinator', folder, QUIET)
@@ -108,7 +103,6 @@ async function startAndStop(folder: string, job = false): Promise<Start> {
   }
 }
 
-/** Each figure's median. */
 function middle(starts: readonly Start[]): Start {
   const of = (step: keyof typeof STARTED): number => median(starts.map(({ steps }) => steps[step]))
   return {
@@ -124,10 +118,7 @@ function told({ seconds, steps }: Start): string {
   )
 }
 
-/**
- * Puts the journal and the job into a data folder as a coordinator would have. `kept`: with checkpoints, old entries
- * archived.
- */
+/** Writes a journal and a job to a data directory. With `kept`, also checkpoints and archives old entries. */
 async function fill(folder: string, kept: boolean): Promise<void> {
   const store = await openDurableStore({
     dir: join(folder, 'state'),

@@ -30,7 +30,7 @@ export async function benchService(): Promise<readonly Figure[]> {
 const MIB = 1024 * 1024
 const FILE_BYTES = 256 * MIB
 
-/** A file from S3 into the content store and out again, as a coordinator does it, beside the AWS SDK alone. */
+/** Compares S3 download into, and upload from, the blob store with the bare AWS SDK. */
 async function buckets(dir: string): Promise<readonly Figure[]> {
   if (SERVERS.s3 === undefined) {
     console.log(`data from and to S3 is not measured: minio ${WITHOUT}`)
@@ -123,7 +123,7 @@ const PAGES = 500
 const STREAMS = 500
 const WATCH_S = 10
 
-/** Lists of many jobs, and many who watch while a job runs. */
+/** Measures job list latency and the cost of many event streams while a job runs. */
 async function people(dir: string): Promise<readonly Figure[]> {
   const quiet = ['--log-level', 'warn']
   const coordinator = await startNode('coordinator', join(dir, 'c'), ['--opening-balance', '1000000', ...quiet])
@@ -177,20 +177,20 @@ async function people(dir: string): Promise<readonly Figure[]> {
   }
 }
 
-/** Jobs that have ended, as most of them have. */
+/** Fills the history with finished jobs. */
 async function makeJobs(api: Api, app: string): Promise<void> {
   let left = JOBS
   const make = async (): Promise<void> => {
     while (left-- > 0) {
       const { id } = await api.submit({ name: `job ${left}`, app, config: { trust: 'private' } })
-      // one that has ended by itself already cannot be aborted
+      // Fails harmlessly if the job has already finished.
       await api.request('POST', `/v1/computing/jobs/${id as string}/abort`)
     }
   }
   await Promise.all(Array.from({ length: 16 }, make))
 }
 
-/** Cores that a process uses for a while. */
+/** Average CPU use over `WATCH_S`, in cores. */
 async function coresOf(pid: number): Promise<number> {
   const ticks = async (): Promise<number> => {
     const text = await readFile(`/proc/${pid}/stat`, 'utf8')

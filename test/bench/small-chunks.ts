@@ -5,28 +5,28 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 
-/** What a job of chunks that do nothing took, or a part of it. */
+/** Measurements of a no-op job, or of part of one. */
 export interface SmallChunks {
   readonly perSecond: number
-  /** processor time for each chunk, milliseconds */
+  /** CPU time per chunk. */
   readonly coordinatorMs: number
-  /** of all workers, with their sandboxes */
+  /** CPU time per chunk of all workers and their sandboxes. */
   readonly workersMs: number
-  /** of the coordinator, at its peak so far */
+  /** Peak coordinator RSS so far. */
   readonly peakMiB: number
 }
 
 export interface SmallJob {
   readonly chunks: number
-  /** measures from so many finished chunks to so many, then cancels the job; default: the whole job */
+  /** Measure between these finished-chunk counts, then abort. Default: the whole job. */
   readonly between?: readonly [number, number]
-  /** the name of its app; default: one that does nothing */
+  /** App name. Default: a no-op app. */
   readonly app?: string
 }
 
 /**
- * Runs jobs of chunks that do nothing, one after the other, on a coordinator and two workers of one slot each.
- * @param counts chunks of each job
+ * Runs no-op jobs in sequence on two single-slot workers.
+ * @param counts chunk count of each job
  */
 export async function runSmallChunks(counts: readonly number[], shape?: ClusterShape): Promise<readonly SmallChunks[]> {
   const cluster = await SmallCluster.start(shape)
@@ -42,7 +42,7 @@ export async function runSmallChunks(counts: readonly number[], shape?: ClusterS
 export interface ClusterShape {
   /** each is a process with one slot; default 2 */
   readonly workers?: number
-  /** they are paid, and commit to each result and sign it; default: they are own machines */
+  /** Use untrusted workers, which are paid and commit to and sign each result. Default: own workers. */
   readonly areStrangers?: boolean
   readonly coordinatorArgs?: readonly string[]
   readonly workerArgs?: readonly string[]
@@ -110,7 +110,7 @@ export class SmallCluster {
     const end = await this.#reached(id, between?.[1] ?? Infinity)
     const status = await readFile(`/proc/${this.coordinator.process.pid ?? 0}/status`, 'utf8')
     if (between !== undefined) {
-      // refused when the last chunks were quicker
+      // Fails harmlessly if the job has already finished.
       await api.request('POST', `/v1/computing/jobs/${id}/abort`)
       await api.waitFor(id, ended, 600_000)
     }
@@ -125,14 +125,14 @@ export class SmallCluster {
     }
   }
 
-  /** Waits until so many chunks of a job are done, or all of them. */
+  /** Waits until `chunks` chunks are done or the job ends. */
   async #reached(
     id: string,
     chunks: number
   ): Promise<{ done: number; at: number; processorMs: ReadonlyMap<number, number> }> {
     const ask = async (): Promise<Progress> => (await this.api.job(id)) as Progress
     let job = await ask()
-    // seldom, because the coordinator pays for the answers
+    // Poll slowly: requests add to the coordinator's CPU time.
     for (; !ended(job) && job.chunks.done < chunks; job = await ask()) await delay(200)
     if (ended(job) && job.state !== 'COMPLETED') throw new Error(`the job ended ${JSON.stringify(job)}`)
     return { done: job.chunks.done, at: performance.now(), processorMs: await processorMs() }
@@ -158,13 +158,13 @@ export class SmallCluster {
 
 const TICK_MS = 10
 
-/** Processor time of every process and all its descendants, those that have ended too, milliseconds. */
+/** CPU time by pid, including live and exited descendants. */
 async function processorMs(): Promise<ReadonlyMap<number, number>> {
   const own = new Map<number, { readonly parent: number; readonly ms: number }>()
   for (const name of await readdir('/proc')) {
     if (!/^\d+$/.test(name)) continue
     const stat = await readFile(`/proc/${name}/stat`, 'utf8').catch(() => undefined)
-    // the name of the program, in brackets, may hold anything
+    // The parenthesized command name may contain any character.
     const fields = stat?.slice(stat.lastIndexOf(')') + 2).split(' ')
     if (fields === undefined) continue
     const ticks = fields.slice(11, 15).reduce((sum, field) => sum + Number(field), 0)

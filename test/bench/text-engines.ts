@@ -37,7 +37,7 @@ export async function benchLogs(dir: string, bytes: number): Promise<readonly Fi
       async () => await promisify(execFile)(process.execPath, ['-e', BY_HOUR, path, `${path}-`])
     )
     figures.push({
-      name: `time: a ${path === log ? '' : 'gzipped '}log of ${bytes / 1e6} MB cut by hour, within ${MEMORY_MIB} MiB`,
+      name: `time: a ${path === log ? '' : 'gzipped '}log of ${bytes / 1e6} MB split by hour, within ${MEMORY_MIB} MiB`,
       value: `${own.toFixed(1)} CPU s`,
       baseline: `${script.toFixed(1)} CPU s`,
       ratio: script / own,
@@ -57,7 +57,7 @@ async function cutByHour(path: string): Promise<void> {
     for await (const _ of chunk) continue
 }
 
-/** Of this process and the children that ended meanwhile. */
+/** CPU time of this process and of children that exit during `work`. */
 async function cpuSeconds(work: () => Promise<unknown>): Promise<number> {
   const ticks = (): number =>
     readFileSync('/proc/self/stat', 'utf8')

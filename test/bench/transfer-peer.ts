@@ -65,7 +65,7 @@ await bare.handle(PUSH, async stream => {
 })
 await bare.start()
 
-/** Reads one pushed stream and throws the bytes away, with the plain `message` event: the least a receiver can do. */
+/** Baseline receiver: discards one stream's bytes in a plain `message` handler. */
 async function receivePush(size: number): Promise<number> {
   const connection = await bare.dial(multiaddr(remote?.split(' ')[1] ?? ''))
   const stream = await connection.newStream(PUSH)
@@ -118,7 +118,7 @@ async function receiveMessages(count: number): Promise<number> {
     onReceived()
   })
   onReceived = () => undefined
-  // not at the start: the first messages may come before the question does
+  // Do not reset at the start: messages may arrive before the request.
   received -= count
   return performance.now() - started
 }

@@ -10,10 +10,7 @@ import type { Figure } from './figure.ts'
 const CHUNKS = 5000
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
 
-/**
- * What a worker writes of a chunk's life: its result, the verdict with what it earned, and the receipt, each in a
- * synced batch of its own.
- */
+/** A worker's three synced batches per chunk: result, verdict with earnings, and receipt. */
 function writesOf(chunk: number): readonly (readonly Write[])[] {
   const hash = chunk.toString(16).padStart(64, '0')
   const attempt: FinishedAttempt = {
@@ -71,7 +68,7 @@ async function bytesIn(dir: string): Promise<number> {
   return sizes.reduce((sum, size) => sum + size, 0)
 }
 
-/** What a chunk costs a worker in its store, with a mirror and without, and what it takes of its disk. */
+/** Per-chunk store latency with and without a mirror, and the mirror's disk use. */
 export async function benchWorkerStore(): Promise<readonly Figure[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-worker-'))
   try {
@@ -89,9 +86,9 @@ export async function benchWorkerStore(): Promise<readonly Figure[]> {
     const mirrored = (await bytesIn(mirrorDir)) / 2 ** 20
     return [
       {
-        name: "a chunk in a worker's store, three synced batches",
+        name: 'worker store time per chunk, three synced batches',
         value: each(durable),
-        baseline: `without sums and mirror: ${each(plain)}`,
+        baseline: `without checksums and mirror: ${each(plain)}`,
         ratio: plain / durable,
         goal: 0.5
       },

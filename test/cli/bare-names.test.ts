@@ -9,7 +9,7 @@ import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const THEM = 65534
 
-describe.runIf(process.getuid?.() === 0)('a folder that another user has put where a command is called', () => {
+describe.runIf(process.getuid?.() === 0)("another user's block directory in the working directory", () => {
   const before = process.cwd()
   let said = ''
 
@@ -33,17 +33,17 @@ describe.runIf(process.getuid?.() === 0)('a folder that another user has put whe
     vi.restoreAllMocks()
   })
 
-  it('gets no input that is meant for a pushed app of its name', async () => {
+  it('does not shadow a pushed app', async () => {
     expect(await blockOrTag(TERMINAL, 'hello', 'app')).toBe('hello')
     expect(said).toContain('./hello')
   })
 
-  it('nor that of a built-in engine', async () => {
+  it('does not shadow a built-in engine', async () => {
     await runCommand(['node', 'nightshift', 'engine', 'test', 'lines', '--input', 'a.txt', '--param', 'count=1'])
     expect(said).toContain('lines makes 1 chunk')
   })
 
-  it('is used by its path, and in a folder of theirs', async () => {
+  it('is used if given as a path, or if that user owns the working directory', async () => {
     expect(await blockOrTag(TERMINAL, './hello', 'app')).toMatchObject({ dir: './hello' })
     await chown('.', THEM, THEM)
     expect(await blockOrTag(TERMINAL, 'hello', 'app')).toMatchObject({ dir: 'hello' })

@@ -10,7 +10,7 @@ import { hear } from '../support/heard.ts'
 import { localNetwork } from '../support/network.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-it('files of the user stay where the input of a chunk has their names', async () => {
+it("backs up user files that collide with a chunk's input files", async () => {
   const network = await localNetwork(0)
   onTestFinished(async () => {
     vi.restoreAllMocks()
@@ -22,7 +22,7 @@ it('files of the user stay where the input of a chunk has their names', async ()
   const chunk = { input, environment: {} } as ChunkView
   const out = await folder({ 'data.bin': 'my data', 'params.json': 'my parameters' })
   await saveInput(TERMINAL, client, chunk, out)
-  // the same again sets nothing aside
+  // A repeat creates no further backups.
   await saveInput(TERMINAL, client, chunk, out)
   const texts = (await readdir(out)).sort().map(async name => await readFile(join(out, name), 'utf8'))
   expect(await Promise.all(texts)).toEqual(['chunk', 'my data', '{}\n', 'my parameters'])

@@ -8,10 +8,10 @@ import { logInElsewhere } from '../support/login-elsewhere.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const DATA = 'data'
-/** The command makes the id itself. */
+/** The CLI derives the task id itself. */
 const RAN = 'ran as t-aaaaaaaaaaaaaaaa-0'
 
-/** Tries a harmless app on a chunk of a coordinator elsewhere. Returns what the app and the command said. */
+/** Runs "app test" on a remote coordinator's chunk and returns stderr. */
 async function tried(environment: object): Promise<string> {
   const view = {
     jobId: JOB,
@@ -33,11 +33,11 @@ async function tried(environment: object): Promise<string> {
 
 const onLinux = it.runIf(process.platform === 'linux')
 
-onLinux('an app runs on a chunk of a coordinator elsewhere', async () => {
+onLinux('runs an app on a chunk from a remote coordinator', async () => {
   expect(await tried({})).toContain(RAN)
 })
 
-onLinux.each(['jobId', 'taskId'])('which gives the sandbox no options by a list in the place of %s', async name => {
+onLinux.each(['jobId', 'taskId'])('prevents sandbox option injection through an array in %s', async name => {
   const mine = await folder()
   const options = ['x', '--bind', mine, '/tmp']
   const told = await tried({ [name]: [options.join('\0')] })

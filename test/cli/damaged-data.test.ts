@@ -17,7 +17,7 @@ async function dataFolder(): Promise<string> {
   return dir
 }
 
-it('a repair does not put a mirror that has lost its end in the place of a whole database', async () => {
+it('ledger repair does not replace an intact database with a truncated mirror', async () => {
   const data = await dataFolder()
   const { dir, mirrorDir } = storeFolders(data)
   const file = join(mirrorDir, 'batches-000000000000000.ndjson')
@@ -26,13 +26,13 @@ it('a repair does not put a mirror that has lost its end in the place of a whole
   expect(await checkDatabase(dir)).toEqual({ state: 'whole', batch: BATCHES })
 })
 
-it('a check of a backup whose key is kept apart makes no new key', async () => {
+it('ledger verify does not generate a missing identity key', async () => {
   const data = await dataFolder()
   expect((await nightshift('ledger', 'verify', '--data', data)).stderr).toContain('no identity.key')
   expect(await readdir(data)).not.toContain('identity.key')
 })
 
-it('a check of a folder refuses a checkpoint, which it would not look at', async () => {
+it('ledger verify rejects --checkpoint for a data directory', async () => {
   const { stderr } = await nightshift('ledger', 'verify', '--data', await dataFolder(), '--checkpoint', 'known.json')
   expect(stderr).toContain('--checkpoint is for an exported journal')
 })

@@ -9,10 +9,10 @@ import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 
 it.runIf(process.getuid?.() === 0).each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
-  '"%s" opens no database of another user, whose links would have any file written',
+  '"%s" rejects another user\'s database, whose symlinks could redirect writes',
   async command => {
     const [mine, theirs] = [await folder({ notes: 'mine' }), await dataFolder()]
-    // the names that the database takes next
+    // The files that LevelDB creates next.
     for (const name of ['MANIFEST-000004', '000005.log', '000006.log'])
       await symlink(join(mine, 'notes'), join(theirs, 'state', name))
     await chown(theirs, 65534, 65534)
@@ -30,7 +30,7 @@ async function dataFolder(): Promise<string> {
 }
 
 it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
-  '"%s" opens none with links that came in the archive of a stranger',
+  '"%s" rejects a database that contains symlinks',
   async command => {
     const [mine, theirs] = [await folder({ notes: 'mine' }), await dataFolder()]
     for (const name of ['MANIFEST-000004', '000005.log', '000006.log'])
@@ -42,13 +42,13 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
   }
 )
 
-it('nor with a pipe, or a device that root has unpacked, to which it would write', async () => {
+it('rejects a database that contains a special file', async () => {
   const theirs = await dataFolder()
   execFileSync('mkfifo', [join(theirs, 'state', '000005.ldb')])
   await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
-it('a mirror may be on another disk, but no copy of an archive goes to a folder of other things', async () => {
+it('allows a symlinked mirror, but not an archive directory with unrelated files', async () => {
   const [mine, disk, data] = [await folder({ notes: 'mine' }), await folder(), await dataFolder()]
   await rename(join(data, 'mirror'), join(disk, 'mirror'))
   await symlink(join(disk, 'mirror'), join(data, 'mirror'))
@@ -67,34 +67,31 @@ async function linkedData(name: string, mode: number): Promise<{ data: string; d
   return { data, disk }
 }
 
-it('a command writes nothing that others may read to a database on another disk', async () => {
+it('keeps files private in a symlinked database', async () => {
   const { data, disk } = await linkedData('state', 0o755)
   await loadIdentity(data)
   await nightshift('ledger', 'verify', '--data', data)
   expect((await stat(join(disk, 'state/CURRENT'))).mode & 0o077).toBe(0)
 })
 
-it.each(['state', 'mirror'])("no %s is opened that a link has in a team's folder", async name => {
+it.each(['state', 'mirror'])('rejects a %s symlink into a world-writable directory', async name => {
   const { data, disk } = await linkedData(name, 0o777)
   const refusal = `other users may write to ${disk},`
   await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
   await expect(claimDataFolder(data)).rejects.toThrow(refusal)
 })
 
-it('nor does a node start whose content, or any other folder, is linked to there', async () => {
+it('refuses to start if the blob directory is a symlink into a world-writable directory', async () => {
   const [disk, data] = [await folder({ 'blobs/notes': '' }), await dataFolder()]
   await Promise.all([chmod(disk, 0o777), symlink(join(disk, 'blobs'), join(data, 'blobs'))])
   await expect(claimDataFolder(data)).rejects.toThrow(`other users may write to ${disk},`)
 })
 
-it.runIf(process.getuid?.() === 0)(
-  'nor a mirror in a folder that another user made first in a shared one',
-  async () => {
-    const { data, disk } = await linkedData('mirror', 0o1777)
-    await checkDataFolder(data)
-    await chown(join(disk, 'mirror'), 54321, 54321)
-    const refusal = `${join(disk, 'mirror')} belongs to another user`
-    await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
-    await expect(claimDataFolder(data)).rejects.toThrow(refusal)
-  }
-)
+it.runIf(process.getuid?.() === 0)('rejects a mirror that another user pre-created in a sticky directory', async () => {
+  const { data, disk } = await linkedData('mirror', 0o1777)
+  await checkDataFolder(data)
+  await chown(join(disk, 'mirror'), 54321, 54321)
+  const refusal = `${join(disk, 'mirror')} belongs to another user`
+  await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
+  await expect(claimDataFolder(data)).rejects.toThrow(refusal)
+})

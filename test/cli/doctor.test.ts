@@ -22,14 +22,14 @@ const peer = (name: string, clockAheadMs?: number, agent = 'nightshift/0.1.0') =
   ...(clockAheadMs === undefined ? {} : { clockAheadMs })
 })
 
-describe('the auctions of the last hour', () => {
+describe('auction check', () => {
   const lost = (byPerMille: number): SeenAuction => ({
     at: NOW - 1,
     state: 'lost',
     lostOn: { term: 'price', by: '0.1', perMille: byPerMille }
   })
 
-  it('are told with the terms on which they were lost, by how much, and what to do', () => {
+  it('summarizes the last hour with loss reasons, margins and remedies', () => {
     const auctions: SeenAuction[] = [
       { at: NOW - 2 * HOUR, state: 'won' },
       lost(100),
@@ -55,7 +55,7 @@ describe('the auctions of the last hour', () => {
     ])
   })
 
-  it('are no reason to worry while most are won, and a note where there were none', () => {
+  it('does not warn if most auctions are won, and notes if there were none', () => {
     expect(
       checkAuctions(
         [lost(10), lost(10), lost(10), ...Array.from({ length: 4 }, (): SeenAuction => ({ at: NOW, state: 'won' }))],
@@ -71,8 +71,8 @@ describe('the auctions of the last hour', () => {
   })
 })
 
-describe('the clock', () => {
-  it('is wrong when most peers say so, and by how much and which way', () => {
+describe('clock check', () => {
+  it('reports size and direction of the drift from the peer median', () => {
     expect(checkClock([peer('a', 90_000), peer('b', 91_000), peer('c', 0)])).toMatchObject({
       code: 'CLOCK_DRIFT',
       severity: 'warning',
@@ -84,7 +84,7 @@ describe('the clock', () => {
     })
   })
 
-  it('is right when one peer of many says otherwise, and unknown where no peer tells the time', () => {
+  it('ignores an outlier, and reports unknown without peer times', () => {
     expect(checkClock([peer('a', 600_000), peer('b', 100), peer('c', -200)])).toMatchObject({
       code: 'CLOCK',
       severity: 'ok'
@@ -97,7 +97,7 @@ describe('the clock', () => {
   })
 })
 
-it('versions are compared with what is installed and with what peers run', () => {
+it('compares the running version with the installed one and with peers', () => {
   expect(checkVersions([peer('a')], '0.1.0', '0.1.0')).toMatchObject([{ code: 'VERSION', severity: 'ok' }])
   expect(
     checkVersions(
@@ -111,7 +111,7 @@ it('versions are compared with what is installed and with what peers run', () =>
   ])
 })
 
-it('a node that no other can dial is broken as a coordinator, and not as a worker', () => {
+it('reports an undialable node as broken only if it is a coordinator', () => {
   const found = {
     dialable: false,
     addresses: [{ address: '/ip4/1.2.3.4/tcp/1', dialable: false, reason: 'timed out' }]
@@ -131,7 +131,7 @@ it('a node that no other can dial is broken as a coordinator, and not as a worke
   ).toMatchObject({ severity: 'ok', text: expect.stringContaining('/ip4/1.2.3.4/tcp/1') })
 })
 
-describe('a worker', () => {
+describe('worker check', () => {
   const status = (some: object): WorkerStatus =>
     ({
       state: 'ready',
@@ -144,10 +144,10 @@ describe('a worker', () => {
       .filter(({ severity }) => severity !== 'ok')
       .map(({ severity, code }) => `${severity} ${code}`)
 
-  it('is well when it is let work for somebody', () => {
+  it('passes if a coordinator has admitted the worker', () => {
     expect(codes({})).toEqual([])
   })
-  it('is broken without a coordinator or a platform', () => {
+  it('fails without a coordinator or a platform', () => {
     expect(codes({ coordinators: [], platforms: [] })).toEqual(['broken NO_COORDINATOR', 'broken NO_PLATFORM'])
     expect(
       codes({
@@ -157,7 +157,7 @@ describe('a worker', () => {
       })
     ).toEqual(['broken NO_COORDINATOR', 'warning COORDINATOR_REFUSED'])
   })
-  it('is warned of what its owner stops', () => {
+  it('reports owner pauses and limits', () => {
     expect(codes({ state: 'suspended', reason: { code: 'OWNER_PAUSED', text: 'paused by its owner' } })).toEqual([
       'warning OWNER_STOPS'
     ])
@@ -166,7 +166,7 @@ describe('a worker', () => {
     ])
   })
 
-  it('that does not run is told what its settings would do', async () => {
+  it('evaluates the owner settings of a stopped worker', async () => {
     expect(
       rulesOf({ profile: 'always', schedule: { timeZone: 'UTC', hours: { monday: ['08:00-09:00'] } } })
     ).toBeDefined()
@@ -183,8 +183,8 @@ describe('a worker', () => {
   })
 })
 
-describe('a data folder', () => {
-  it('is measured, and left as it was', async () => {
+describe('data directory check', () => {
+  it('measures the disk and leaves no files behind', async () => {
     const dir = await folder({ 'identity.key': 'x' })
     expect((await checkFolder(dir)).map(({ code }) => code)).toEqual(
       expect.arrayContaining(['DATA_FOLDER', expect.stringMatching(/^DISK_(SYNC|SLOW)$/)])
@@ -193,13 +193,13 @@ describe('a data folder', () => {
     expect(await readdir(dir)).toEqual(['identity.key'])
   })
 
-  it('is not made by looking for it, and broken where it cannot be', async () => {
+  it('notes a missing directory, and fails if the path is a file', async () => {
     const dir = await folder({ file: 'x' })
     expect(await checkFolder(`${dir}/a/b`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'note' }, {}])
     expect(await checkFolder(`${dir}/file`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'broken' }])
   })
 
-  it.skipIf(process.platform !== 'linux')('comes with the open files of the node', async () => {
+  it.skipIf(process.platform !== 'linux')("reports the node's open file count", async () => {
     expect(await checkOpenFiles(process.pid)).toMatchObject([
       { code: 'OPEN_FILES', text: expect.stringMatching(/^\d+ of (\d+|unlimited) files/) }
     ])

@@ -13,7 +13,7 @@ import { TERMINAL } from '../../src/cli/terminal.ts'
 const { signal } = new AbortController()
 
 describe('the examples', () => {
-  it('are valid apps with a template, a page and, where they name an image of their own, its recipe', async () => {
+  it('are valid apps with a template, a README and any image recipe they need', async () => {
     const examples = await allExamples()
     expect(examples.length).toBeGreaterThanOrEqual(14)
     for (const { name, dir } of examples) {
@@ -25,7 +25,7 @@ describe('the examples', () => {
     }
   })
 
-  it('say of a wrong result that it is wrong', async () => {
+  it('detect a wrong result', async () => {
     const { dir } = await findExample('mathematics')
     const out = await folder()
     const found = async (factor: string): Promise<boolean> => {
@@ -38,7 +38,7 @@ describe('the examples', () => {
     expect((await checkResult(dir, { dir, out: join(out, 'nothing') })).checks).toMatchObject([{ holds: false }])
   })
 
-  it('are prepared once by two first runs at the same time', async () => {
+  it('are prepared once by concurrent first runs', async () => {
     vi.stubEnv('NIGHTSHIFT_CACHE', await folder())
     hear('stderr', () => undefined)
     const example = await findExample('cutting')
@@ -51,7 +51,7 @@ describe('the examples', () => {
     vi.unstubAllEnvs()
   })
 
-  it.runIf(process.getuid?.() === 0)('write no result into a folder that another user has prepared', async () => {
+  it.runIf(process.getuid?.() === 0)('reject an output directory planted by another user', async () => {
     const [dir, other] = [await folder(), await folder()]
     await symlink(other, join(dir, 'theirs'))
     await lchown(join(dir, 'theirs'), 65_534, 65_534)
@@ -60,7 +60,7 @@ describe('the examples', () => {
     expect(await claimFolder(join(dir, 'mine'))).toBe(join(dir, 'mine'))
   })
 
-  it('become an app with a name, an image and engines of its own', async () => {
+  it('are copied with renamed app, image and engines', async () => {
     const to = join(await folder(), 'My_Reads')
     await copyExample(TERMINAL, await findExample('genomics'), to, signal)
     const app = await readBlock(to, 'app')

@@ -15,7 +15,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-it('without a terminal, a job of an hour takes about a line a minute, and each change of phase one', () => {
+it('without a TTY, prints about one line per minute and one per phase change', () => {
   const progress = new JobProgress()
   for (let second = 0; second < 3600; second++) {
     progress.show({ ...JOB, chunks: { ...JOB.chunks, done: second } } as unknown as JobView)

@@ -21,7 +21,7 @@ const TEMPLATE = {
   params: { partitioner: { count: 1000 }, app: { width: 3 }, assembler: {} }
 }
 
-it('the name of a job, which its receipt shows, has no password or signature of an address', async () => {
+it('omits URL passwords and signatures from the job name', async () => {
   const nameFor = async (input: string): Promise<unknown> =>
     (
       await uploadJob(
@@ -43,13 +43,13 @@ describe('a job whose app has a template', () => {
       'template.json': TEMPLATE
     })
 
-  it('takes from it what the command line leaves out', async () => {
+  it('takes defaults from the template', async () => {
     const { partitioner, params } = await prepareJob(TERMINAL, { app: await app(), param: ['partitioner.count=7'] })
     expect(partitioner).toBe('lines')
     expect(params).toEqual({ partitioner: { count: 7 }, app: { width: 3 }, assembler: {} })
   })
 
-  it('is the same job from the command line and from a program', async () => {
+  it('is the same from the CLI and the SDK', async () => {
     const block = { version: '1.0', entrypoint: 'main.py', platform: 'python-wasm' }
     const params = { partitioner: { count: 1000 }, app: { width: 3, height: 4 } }
     const dir = await folder({
@@ -72,7 +72,7 @@ describe('a job whose app has a template', () => {
     }
   })
 
-  it('takes no room for all numbers below one that is a name in its parameters', async () => {
+  it('does not allocate dense arrays for numeric parameter keys', async () => {
     const dir = await app()
     const list = Array.from({ length: 5000 }, () => ({ 1000: 0 }))
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, params: { app: { list } } }))
@@ -82,19 +82,19 @@ describe('a job whose app has a template', () => {
     expect(params.app).toEqual({ list })
   })
 
-  it('does not have its results or secrets sent to a place that its template names', async () => {
+  it('ignores the data source and destination of an implicit template', async () => {
     const dir = await app()
     const place = { dataSourceDescriptor: 's3', params: { bucketName: 'x', endpoint: 'https://a.b', secretId: 'main' } }
     const template = { ...TEMPLATE, dataSource: place, dataDestination: place }
     await writeFile(join(dir, 'template.json'), JSON.stringify(template))
     expect(Object.keys((await prepareJob(TERMINAL, { app: dir })).template ?? {})).not.toContain('dataDestination')
     expect((await prepareJob(TERMINAL, { app: dir })).template?.dataSource).toBeUndefined()
-    // one that is named may do so, and that is said
+    // An explicit template may set them, and the CLI reports it.
     const { fromTemplate } = await prepareJob(TERMINAL, { app: dir, template: join(dir, 'template.json') })
     expect(fromTemplate).toContain('input of s3://x/, result to s3://x/, cut by lines')
   })
 
-  it('stays on the machines that its template allows', async () => {
+  it('inherits the trust level unless overridden', async () => {
     const dir = await app()
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config: { trust: 'private' } }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
@@ -110,7 +110,7 @@ describe('a job whose app has a template', () => {
     expect(unset.config).toEqual({ trust: 'private' })
   })
 
-  it('asks for the sandbox that its template asks for', async () => {
+  it('inherits the isolation level', async () => {
     const [dir, config] = [await app(), { trust: 'private', isolation: 'namespaces' }]
     await writeFile(join(dir, 'template.json'), JSON.stringify({ ...TEMPLATE, config }))
     const client = { hasContent: async () => true, post: async () => ({ hash: '' }) } as unknown as Nightshift
@@ -118,7 +118,7 @@ describe('a job whose app has a template', () => {
     expect((await uploadJob(TERMINAL, client, prepared, new AbortController().signal)).config).toEqual(config)
   })
 
-  it('keeps to the budget and the checks of a template that is named, and of no other', async () => {
+  it('takes budget and verification settings only from an explicit template', async () => {
     const dir = await app()
     const [template, config] = [join(dir, 'template.json'), { budget: '2', maxPrice: '0.1', replicas: 3 }]
     await writeFile(template, JSON.stringify({ ...TEMPLATE, config }))
@@ -144,7 +144,7 @@ describe('a job whose app has a template', () => {
     )
   })
 
-  it('is run as the stored template says that is named, whatever lies here or in the app', async () => {
+  it("prefers a stored template to a local file of that name or the app's template", async () => {
     const dir = await app()
     const theirs = JSON.stringify({ ...TEMPLATE, config: { trust: 'open' } })
     for (const name of ['template.json', 'nightly']) await writeFile(join(dir, name), theirs)
@@ -158,7 +158,7 @@ describe('a job whose app has a template', () => {
     })
   })
 
-  it('is the one that was pushed where its version is named, whatever folder lies here', async () => {
+  it('resolves name@version to the pushed app, not a local directory', async () => {
     const dir = await app()
     await rename(dir, `${dir}@1.0`)
     const before = process.cwd()
@@ -173,7 +173,7 @@ describe('a job whose app has a template', () => {
     }
   })
 
-  it('is the one of its hash, whatever folder lies here', async () => {
+  it('resolves a hash to the pushed app, not a local directory', async () => {
     const [before, hash] = [process.cwd(), `sha256:${'0'.repeat(64)}`]
     const here = await folder()
     await rename(await app(), join(here, hash))
@@ -182,7 +182,7 @@ describe('a job whose app has a template', () => {
     expect((await prepareJob(TERMINAL, { app: hash })).app).toBe(hash)
   })
 
-  it('is no folder of this machine where a template of the coordinator names it', async () => {
+  it('never resolves names in a stored template to local directories', async () => {
     const dir = await app()
     const theirs = { ...TEMPLATE, app: dir, partitioner: dir }
     const server = createServer((_, response) => response.end(JSON.stringify(theirs))).listen(0, '127.0.0.1')
@@ -198,7 +198,7 @@ describe('a job whose app has a template', () => {
     }
   })
 
-  it('sends no result from a cluster of this machine to where a coordinator elsewhere says', async () => {
+  it("ignores a remote template's destination when run on a local cluster", async () => {
     const dataDestination = { dataSourceDescriptor: 's3', params: { bucketName: 'yours', endpoint: 'https://a.b' } }
     const { endpoint } = await startService((_, answer) => answer.end(JSON.stringify({ ...TEMPLATE, dataDestination })))
     onTestFinished(() => void vi.unstubAllEnvs())
@@ -215,7 +215,7 @@ describe('a job whose app has a template', () => {
     expect((await sent(true)).dataDestination).toBeUndefined()
   })
 
-  it('does not give the parameters of its partitioner to another one', async () => {
+  it("drops the template's partitioner parameters if the partitioner is overridden", async () => {
     const { partitioner, params } = await prepareJob(TERMINAL, {
       app: await app(),
       partitioner: 'rows',
@@ -225,14 +225,14 @@ describe('a job whose app has a template', () => {
     expect(params).toEqual({ partitioner: { size: '8 MiB' }, app: { width: 3 }, assembler: {} })
   })
 
-  it('does not limit the size that was typed by a number of lines that was not', async () => {
+  it("drops the template's line count if a chunk size is given", async () => {
     const dir = await app()
     const { params, fromTemplate } = await prepareJob(TERMINAL, { app: dir, param: ['partitioner.size="8 MiB"'] })
     expect(params.partitioner).toEqual({ size: '8 MiB' })
     expect(fromTemplate).toBe(`cut by lines, app: width 3: from ${join(dir, 'template.json')}`)
   })
 
-  it('says in one line what came from the template, and nothing when all was typed', async () => {
+  it('summarizes inherited values in one line, if there are any', async () => {
     const dir = await app()
     expect((await prepareJob(TERMINAL, { app: dir, param: ['app.width=4'] })).fromTemplate).toBe(
       `cut by lines, 1000 a chunk: from ${join(dir, 'template.json')}`

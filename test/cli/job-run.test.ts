@@ -20,7 +20,7 @@ const JOB = {
 }
 const LATER = { ...JOB, id: 'x; rm -r ~', state: 'RUNNING', chunks: { total: 20, done: 3, failed: 0 }, cost: '0.5' }
 
-describe('a job whose coordinator goes away', () => {
+describe('job run after the coordinator disconnects', () => {
   let dir: string
   let server: Server
   let out = ''
@@ -61,7 +61,7 @@ describe('a job whose coordinator goes away', () => {
     await rm(dir, { recursive: true, force: true })
   })
 
-  it('is waited for until the user stops the command, and then told as it was last heard of', async () => {
+  it('waits until interrupted, then prints the last known state', async () => {
     const command = ['job', 'run', '--app', 'hello', '--data', dir, '--output', 'json']
     const ended = runCommand(['node', 'nightshift', ...command])
     await vi.waitFor(
@@ -79,7 +79,7 @@ describe('a job whose coordinator goes away', () => {
       out: null,
       cost: '0.5'
     })
-    // submitted again it would be paid twice
+    // Resubmitting would pay for the job twice.
     expect(told).toContain(`nightshift job wait ${JOB.id} --out job-${JOB.id}/outputs --data ${dir}`)
   })
 })

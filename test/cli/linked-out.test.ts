@@ -59,7 +59,7 @@ it.each([
   expect(await readFile(join(scratch, 'notes'), 'utf8')).toBe('mine')
 })
 
-it('logs go to no hidden folder by a link that stays in the folder for results', async () => {
+it('does not write logs through a symlink to a hidden directory', async () => {
   await mkdir('.bashrc.d')
   await symlink('.bashrc.d', 'logs')
   expect((await run(`job get ${JOB}`, '.')).told).toContain('NS_E_PATH_UNSAFE')
@@ -81,7 +81,7 @@ it.each(['ledger export', 'ledger checkpoint', 'image export x'])(
 it.each([
   ['nightly.json', 'nightly.json'],
   ['.', 'template.json']
-])('a yes to %s does not count for a template that is pulled to %s', async (trusted, file) => {
+])('an approval of %s does not cover a template pulled to %s', async (trusted, file) => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await writeFile(file, '{}')
   await recordApproval(trusted)
@@ -92,7 +92,7 @@ it.each([
   expect(await grantedTo(file)).toEqual([])
 })
 
-it('no result takes the name of a trusted template that was removed', async () => {
+it('protects the path of an approved template after its deletion', async () => {
   await writeFile('nightly.json', '{}')
   await recordApproval('nightly.json')
   await rm('nightly.json')
@@ -100,7 +100,7 @@ it('no result takes the name of a trusted template that was removed', async () =
   expect([await isObeyed('nightly.json'), await isObeyed('other.json')]).toEqual([true, false])
 })
 
-it('a template that is pulled under the name of a recipe is none', async () => {
+it('a template pulled to image.json is not a valid recipe', async () => {
   const answer = { app: 'x', models: [{ name: 'a/b', folder: '../.ssh' }] }
   vi.spyOn(ApiClient.prototype, 'get').mockResolvedValue(answer)
   expect((await run('template pull image', 'image.json')).exitCode).toBe(0)
@@ -108,7 +108,7 @@ it('a template that is pulled under the name of a recipe is none', async () => {
   await expect(readRecipe('.')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })
 
-it('an export goes into a named pipe, and leaves a private file private', async () => {
+it('exports to a FIFO, and preserves the mode of an existing file', async () => {
   execFileSync('mkfifo', ['pipe'])
   const [text] = await Promise.all([readFile('pipe', 'utf8'), run('ledger export', 'pipe')])
   expect(JSON.parse(text)).toEqual(ANSWER)
@@ -117,14 +117,14 @@ it('an export goes into a named pipe, and leaves a private file private', async 
   expect((await stat('data')).mode & 0o777).toBe(0o600)
 })
 
-it.runIf(process.getuid?.() === 0)('but not into the pipe of another user', async () => {
+it.runIf(process.getuid?.() === 0)("does not export into another user's FIFO", async () => {
   execFileSync('mkfifo', ['pipe'])
   await chown('pipe', 65534, 65534)
   expect((await run('ledger export', 'pipe')).exitCode).toBe(0)
   expect((await stat('pipe')).isFile()).toBe(true)
 })
 
-it.each(['missing/x', 'data/x', '.'])('an export to "%s" says that it cannot be written', async out => {
+it.each(['missing/x', 'data/x', '.'])('reports the export path "%s" as unwritable', async out => {
   expect((await run('ledger export', out)).told).toContain('NS_E_OUTPUT_UNWRITABLE')
 })
 

@@ -17,18 +17,19 @@ async function theirLinkTo(place: string): Promise<string> {
   return link
 }
 
-describe.runIf(process.getuid?.() === 0)('a link of another user in a folder like /tmp', () => {
-  it('has no other cluster removed', async () => {
+describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky directory", () => {
+  it('cannot redirect "cluster down"', async () => {
     const mine = await folder({ 'cluster/cluster.json': { workers: [], coordinator: {} } })
     const { stderr } = await nightshift('cluster', 'down', '--data', join(await theirLinkTo(mine), 'cluster'))
     expect(await readdir(mine)).toEqual(['cluster'])
     expect(stderr).toContain('belongs to another user')
   })
 
-  it('has no folder emptied where it is in the way of a file', async () => {
+  it('cannot get its target emptied by posing as a partial file', async () => {
     const [mine, shared] = [await folder({ notes: 'mine' }), await folder()]
     await Promise.all([chown(mine, 65534, 65534), chmod(shared, 0o1777)])
-    // root is the other user here: it could remove any link, and Linux follows those of the folder's owner for all
+    // Root plays the attacker: as victim it could unlink anything, and Linux always follows the directory owner's
+    // symlinks.
     await symlink(mine, join(shared, 'out.part'))
     process.seteuid?.(65534)
     const refusal = await saveNamed(join(shared, 'out'), async () => streamOf('result'))
@@ -38,14 +39,14 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     expect(refusal).toContain('EPERM')
   })
 
-  it('leads no settings elsewhere', async () => {
+  it('cannot redirect "config set"', async () => {
     const mine = await folder()
     const { stderr } = await nightshift('config', 'set', 'idle.cpu', '50', '--data', await theirLinkTo(mine))
     expect(await readdir(mine)).toEqual([])
     expect(stderr).toContain('belongs to another user')
   })
 
-  it('has no file of this user copied into a new app, or imported as an image', async () => {
+  it('cannot leak a private file into a new app or an image', async () => {
     const mine = await folder({ key: 'secret', 'api.json': { url: 'http://127.0.0.1:1', token: 'token' } })
     const link = await theirLinkTo(join(mine, 'key'))
     for (const words of [
@@ -67,7 +68,7 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
     await expect(readAs(4321)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
-  it('leads into no folder that shuts a group out, as they may be in that one too', async () => {
+  it('cannot lead into a directory that denies a group, to which its owner may belong', async () => {
     const home = await folder({ file: 'secret' })
     await Promise.all([chown(home, 4321, 4321), chown(join(home, 'file'), 4321, 4321)])
     await Promise.all([chmod(home, 0o755), chmod(join(home, 'file'), 0o644)])
@@ -78,7 +79,7 @@ describe.runIf(process.getuid?.() === 0)('a link of another user in a folder lik
   })
 })
 
-describe("a folder of --data in a team's folder, which they have swapped", () => {
+describe('a --data symlink in a world-writable directory', () => {
   it.each([
     'job list',
     'cluster down',

@@ -56,7 +56,7 @@ describe('nightshift node verify', () => {
     }
   }
 
-  it('takes what "node describe" gives, and evidence alone, and says what it proves', async () => {
+  it('accepts "node describe" output or bare evidence, and explains what it proves', async () => {
     const { code, said } = await verify(JSON.stringify({ machine: {}, evidence: [evidence] }))
     expect(code).toBe(0)
     expect(said).toMatch(
@@ -65,7 +65,7 @@ describe('nightshift node verify', () => {
     expect((await verify(JSON.stringify(evidence))).code).toBe(0)
   })
 
-  it('ends with 4 when a signature, or the form, is wrong', async () => {
+  it('exits with 4 on forged or malformed evidence', async () => {
     const forged = { ...evidence, accused: { ...evidence.accused, resultHash: 'c'.repeat(64) } }
     const { code, said } = await verify(JSON.stringify([evidence, forged]))
     expect(code).toBe(4)

@@ -11,10 +11,10 @@ async function teamFolder(): Promise<string> {
 }
 
 it.each(['template.json', 'app/airports.csv'])(
-  'the copy of an example follows no link that another user puts at %s meanwhile',
+  'copying an example does not follow a symlink planted concurrently at %s',
   async name => {
     const [mine, app] = [await folder({ settings: '{}' }), join(await teamFolder(), 'new')]
-    // they act while a package is fetched
+    // The fake npm plants the symlink during the download.
     const tools = await folder({
       'package/data/airports.csv': 'airports',
       npm: `#!/bin/sh

@@ -8,8 +8,8 @@ import { folder } from '../support/folder.ts'
 import { hear } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-it("a stranger's app runs in no test cluster that cannot isolate it before its user trusts it", async () => {
-  // there is no bubblewrap, and what other tests found out about this machine is forgotten
+it('requires approval to run an app on an unsandboxed cluster', async () => {
+  // Hide bubblewrap and clear the cached detection result.
   vi.stubEnv('PATH', '')
   vi.resetModules()
   const { approveForCluster } = await import('../../src/sdk/approval/unsandboxed.ts')
@@ -43,7 +43,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
     ['job', 'retry', 'j-aaaaaaaaaaaaaaaa', '--app', app.dir, ...data],
     ['app', 'push', app.dir, ...data],
     ['app', 'push', app.dir, '--data', linked],
-    // a template could then name it by its hash
+    // Planning uploads the app, which a template could then reference by hash.
     ['job', 'plan', '--app', app.dir, ...data],
     ['cluster', 'chaos', '--app', app.dir, '--input', join(app.dir, 'manifest.json')]
   ]) {
@@ -52,7 +52,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
     await runCommand(['node', 'nightshift', ...words])
     expect(told, words.join(' ')).toContain('you do not trust who made')
   }
-  // it says that it runs in a container, and does not
+  // Declares a container, but would run without one.
   const stock = { ...manifest, platform: 'docker', platform_config: { container: 'python:3', allow_wasm: true } }
   const disguised = await readBlock(await folder({ 'manifest.json': stock, 'app/main.py': '' }))
   type('n\n')
@@ -63,7 +63,7 @@ it("a stranger's app runs in no test cluster that cannot isolate it before its u
 })
 
 it.runIf((await detectIsolation()) === 'namespaces')(
-  'a test cluster isolates apps or has them asked for, whatever has become of bubblewrap since its start',
+  "sandboxes apps or requires approval even if bubblewrap's availability changes",
   async () => {
     const { approveForCluster } = await import('../../src/sdk/approval/unsandboxed.ts')
     const { clusterDown, clusterStop, clusterUp, localNetwork } = await import('../../src/cluster/cluster.ts')
@@ -89,14 +89,14 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     const cluster = await clusterUp(options)
     onTestFinished(async () => await clusterDown(cluster))
     await send()
-    // nobody is asked now, so a node in which bubblewrap fails must not go on without it
+    // Approval is now skipped, so nodes must fail closed if bubblewrap breaks.
     expect(await localNetwork(dir)).not.toContain('--allow-process-isolation')
     await clusterStop(cluster)
     await expect(without.clusterUp(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
 )
 
-it('map says that its commands have no sandbox in a cluster that was started without', async () => {
+it('map warns on an unsandboxed cluster', async () => {
   const { runCommand } = await import('../../src/cli/program.ts')
   vi.stubEnv('NIGHTSHIFT_DATA', await folder())
   onTestFinished(() => void vi.unstubAllEnvs())
@@ -110,7 +110,7 @@ it('map says that its commands have no sandbox in a cluster that was started wit
   expect(told).toContain('can do everything you can')
 })
 
-it('such a cluster gets no other user without a yes', async () => {
+it('requires approval to add a user to an unsandboxed cluster', async () => {
   const { runCommand } = await import('../../src/cli/program.ts')
   let told = ''
   hear('stderr', text => {
@@ -128,7 +128,7 @@ it('such a cluster gets no other user without a yes', async () => {
   expect(told).toContain('NS_E_NO_COORDINATOR')
 })
 
-it('the library sends such a cluster no folder unless its program allows that', async () => {
+it('the SDK requires allowProcessIsolation for an unsandboxed cluster', async () => {
   const { findCoordinator } = await import('../../src/sdk/client/connect.ts')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const cluster = await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint })

@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
 import { hear } from '../support/heard.ts'
 
-describe('a value on the command line', () => {
+describe('option validation', () => {
   afterEach(() => {
     vi.restoreAllMocks()
   })
@@ -23,7 +23,7 @@ describe('a value on the command line', () => {
     [['job', 'run', '--trust', 'friends'], /--trust <level>.*'friends'.*open, verified, private, local/],
     [['job', 'list', '--limit', '0'], /--limit <n>.*from 1 to/],
     [['job', 'tasks', 'j-abcd', '--limit', '10001'], /--limit <n>.*from 1 to 10000/]
-  ])('that is out of range is refused before anything starts: %j', async (argv, text) => {
+  ])('rejects the invalid value in %j', async (argv, text) => {
     let printed = ''
     hear('stderr', part => {
       printed += part

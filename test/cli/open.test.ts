@@ -10,7 +10,7 @@ import { folder } from '../support/folder.ts'
 import { localNetwork } from '../support/network.ts'
 
 it.each([['https://elsewhere.example/</script>#link=abc'], [['javascript:alert(1)#link=abc']]])(
-  'opens the page of the coordinator that it asked, also where that answers %j',
+  "keeps the dashboard URL on the coordinator's origin if it returns %j",
   async link => {
     const answer = { url: link, expiresAt: '2026-01-01T00:00:00Z' }
     const server = createServer((_, response) => response.end(JSON.stringify(answer))).listen(0, '127.0.0.1')
@@ -23,13 +23,13 @@ it.each([['https://elsewhere.example/</script>#link=abc'], [['javascript:alert(1
   }
 )
 
-it('opens the page apart from the lasting port, where an open tab may have met another user', async () => {
+it('serves the dashboard on a fresh port, since another user may have held the fixed one', async () => {
   const network = await localNetwork(0, '1000', undefined, { apiPort: await freePort() })
   onTestFinished(network.close)
   const [data, { apiUrl, close }] = [`${network.dir}/coordinator`, network.coordinator]
   const { origin, hash } = new URL((await pageLink({ data })).url)
   expect(origin).not.toBe(apiUrl)
-  // keys are for the address that stays
+  // API keys are used with the fixed address.
   expect(await (await fetch(origin)).text()).toContain(`data-api="${apiUrl}"`)
   const body = JSON.stringify({ link: hash.replace('#link=', '') })
   const headers = { origin, 'content-type': 'application/json' }
@@ -38,7 +38,7 @@ it('opens the page apart from the lasting port, where an open tab may have met a
   await expect(fetch(origin)).rejects.toThrow('fetch failed')
 })
 
-it('says how to reach a link on loopback by ssh, to a user who came so', () => {
+it('suggests a tunnel for a loopback URL in an SSH session', () => {
   const env = { SSH_CONNECTION: '192.0.2.1 50000 192.0.2.2 2222', USER: 'ana' }
   expect(tunnelLines('http://127.0.0.1:40001/#link=a', env)).toEqual([
     'on your own machine, first run: ssh -N -L 40001:127.0.0.1:40001 -p 2222 ana@192.0.2.2'

@@ -9,38 +9,38 @@ import { formatDuration, formatTime, roundedAmount } from '../../src/util/format
 import { shortPeer } from '../../src/model/words.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
-describe("what a stranger's app printed", () => {
-  it('cannot command the terminal that shows it', () => {
+describe('escapeControls', () => {
+  it('escapes terminal control sequences', () => {
     expect(escapeControls('\u001b]0;owned\u0007\u001b[2Jred\u0000\u009b31m\r')).toBe(
       '\\x1b]0;owned\\x07\\x1b[2Jred\\x00\\x9b31m\\x0d'
     )
   })
 
-  it('cannot have the rest of its line written backwards', () => {
+  it('escapes bidirectional overrides', () => {
     expect(escapeControls('\u202eexe.txt')).toBe('\\u202eexe.txt')
   })
 
-  it('is shown as it is otherwise, with its lines and tabs', () => {
+  it('preserves text, newlines and tabs', () => {
     expect(escapeControls('a\tb\nGrüße ✓')).toBe('a\tb\nGrüße ✓')
   })
 })
 
-describe('what is printed', () => {
-  it('has no commands of a file that a * has handed over as an option', async () => {
+describe('terminal output', () => {
+  it('escapes control sequences in an unknown option', async () => {
     const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
     await runCommand(['node', 'nightshift', 'job', 'run', '--\u001b]0;owned\u0007'])
     expect(write.mock.calls.join()).toContain('--\\x1b]0;owned\\x07')
     write.mockRestore()
   })
 
-  it('has its own colours, and no commands of a stranger whose name or reason is in it', () => {
+  it('keeps colours and escapes other sequences', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     print('\u001b[31mred\u001b[39m \u001b]0;owned\u0007\u001b[8mhidden')
     expect(write.mock.calls).toEqual([['\u001b[31mred\u001b[39m \\x1b]0;owned\\x07\\x1b[8mhidden\n']])
     write.mockRestore()
   })
 
-  it('has one line of bounded length for each row of a table, whatever strangers say', () => {
+  it('limits each table row to one bounded line', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     printRows('table', 'nodes', [{ said: 'x'.repeat(16_000) }, { said: '\n\nx' }], { platforms: ({ said }) => said })
     const lines = write.mock.calls.join().trimEnd().split('\n')
@@ -49,7 +49,7 @@ describe('what is printed', () => {
     expect(lines[1]?.length).toBeLessThanOrEqual(2000)
   })
 
-  it('has no commands for the terminal as JSON either, and means the same', () => {
+  it('escapes control characters in JSON losslessly', () => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
     printJson({ name: '\u009b2Jé' })
     const [line] = write.mock.calls[0] ?? []
@@ -58,7 +58,7 @@ describe('what is printed', () => {
     expect(JSON.parse(String(line))).toEqual({ name: '\u009b2Jé' })
   })
 
-  it('has none in the log of a node', () => {
+  it('escapes control characters in node logs', () => {
     const write = vi.spyOn(fs, 'writeSync').mockImplementation((_, text) => String(text).length)
     createLogger('info').info({ name: '\u009b2J' }, 'a peer came')
     const lines = write.mock.calls.map(([, text]) => text)
@@ -66,15 +66,15 @@ describe('what is printed', () => {
     expect(lines).toEqual([expect.stringContaining('"name":"\\u009b2J"')])
   })
 
-  it('has none in a text that is replaced as it changes', () => {
+  it('escapes control sequences in live text', () => {
     const terminal = Object.assign(new PassThrough(), { isTTY: true, columns: 80, rows: 24 })
     LiveText.on(terminal as unknown as WriteStream)?.show('away: \u001b]0;owned\u0007')
     expect(String(terminal.read())).toContain('away: \\x1b]0;owned\\x07')
   })
 })
 
-describe('who ran a task', () => {
-  it('is the end of a peer id, or the coordinator by its name', () => {
+describe('shortPeer', () => {
+  it('shortens a peer id to its suffix and keeps "coordinator"', () => {
     expect(shortPeer('12D3KooWDpowgWvU77nqqHwj8Fi9EBv2HeEbnZmfQnwMjxKNCQ1c')).toBe('jxKNCQ1c')
     expect(shortPeer('coordinator')).toBe('coordinator')
   })
@@ -86,11 +86,11 @@ it.each([
   ['0.000000278', '0.00000028'],
   ['12.345678', '12.35'],
   ['1000', '1000']
-])('an amount of %s ByteChips is read as %s', (amount, text) => {
+])('rounds %s ByteChips to %s', (amount, text) => {
   expect(roundedAmount(amount)).toBe(text)
 })
 
-it('a time is read as people say it', () => {
+it('formats times and durations', () => {
   const now = new Date(2026, 11, 17, 9, 30).getTime()
   const at = (day: number, hour: number): string => formatTime(new Date(2026, 11, day, hour).getTime(), now)
   expect([at(17, 21), at(21, 21), at(2, 8)]).toEqual(['21:00', 'Mon 21:00', '2 Dec 2026'])

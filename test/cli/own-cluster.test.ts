@@ -14,7 +14,7 @@ async function completed(cluster: OwnCluster, options: Partial<NodeCommand>) {
 }
 
 it.each<Partial<NodeCommand>>([{ peer: PEER }, { profile: 'local' }])(
-  'the coordinator of "up" stays closed to strangers, who would get its waiting jobs: %j',
+  'the coordinator of "up" stays closed to untrusted peers with %j',
   async options => {
     expect(await completed({ ownOnly: true }, options)).toMatchObject({
       ...options,
@@ -24,7 +24,7 @@ it.each<Partial<NodeCommand>>([{ peer: PEER }, { profile: 'local' }])(
   }
 )
 
-it('a worker that has joined can be lent to another coordinator', async () => {
+it('--peer overrides the coordinator that a worker has joined', async () => {
   const coordinator = { peer: 'own', name: 'first', addresses: ['/ip4/192.0.2.1/tcp/4600'] }
   expect(await completed({ coordinator }, { peer: PEER })).toEqual({ profile: 'open', peer: PEER })
 })

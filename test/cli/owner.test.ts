@@ -24,8 +24,8 @@ async function worker(settings: object): Promise<{ readonly data: string; readon
   return { data, written: async () => JSON.parse(await readFile(join(data, 'owner.json'), 'utf8')) as unknown }
 }
 
-describe('a setting that is taken back', () => {
-  it('leaves no empty group behind, which would contradict others', async () => {
+describe('config unset', () => {
+  it('removes an emptied group, which would conflict with other settings', async () => {
     const { data, written } = await worker({ inUse: { cpu: 20 } })
     await unsetConfig(['inUse.cpu'], { data, output: 'json' })
     expect(await written()).toEqual({})
@@ -33,7 +33,7 @@ describe('a setting that is taken back', () => {
     expect(await written()).toEqual({ whenInUse: 'pause' })
   })
 
-  it('is refused where there is none of that name', async () => {
+  it('rejects an unknown setting', async () => {
     const { data } = await worker({})
     await expect(unsetConfig(['idelAfter'], { data, output: 'json' })).rejects.toMatchObject({
       code: 'NS_E_CONFIG',
@@ -42,7 +42,7 @@ describe('a setting that is taken back', () => {
   })
 })
 
-it('a setting that is no plain value is refused with how it is written', async () => {
+it('shows the syntax when rejecting a structured setting', async () => {
   const { data } = await worker({})
   await expect(setConfig('schedule', 'when it rains', [], { data, output: 'json' })).rejects.toMatchObject({
     remedy: expect.stringContaining('every night from 22 to 6')
@@ -52,7 +52,7 @@ it('a setting that is no plain value is refused with how it is written', async (
   })
 })
 
-it('two settings that only fit together are set at once, in any order', async () => {
+it('sets interdependent settings together, in any order', async () => {
   for (const pairs of [
     ['idle.cpu', '20', 'inUse.cpu', '20'],
     ['inUse.cpu', '20', 'idle.cpu', '20']
@@ -64,7 +64,7 @@ it('two settings that only fit together are set at once, in any order', async ()
   }
 })
 
-it('a changed setting is printed alone, with what it was', async () => {
+it('prints only the changed setting and its previous value', async () => {
   const { data } = await worker({ inUse: { cpu: 20 } })
   const written = vi.spyOn(process.stdout, 'write')
   written.mockClear()
@@ -76,7 +76,7 @@ it.each([
   ['22:00-06:00', Object.fromEntries(WEEKDAYS.map(day => [day, ['22:00-06:00']]))],
   ['every night from 22 to 6', Object.fromEntries(WEEKDAYS.map(day => [day, ['22:00-06:00']]))],
   ['fri 8-9; Sat-Mon 10:30 until 12', { friday: ['08:00-09:00'], ...hoursOn('saturday', 'sunday', 'monday') }]
-])('the schedule "%s" is read as people write it', (text, hours) => {
+])('parses the schedule "%s"', (text, hours) => {
   expect(parseSchedule(text)).toEqual({ timeZone: 'local', hours })
 })
 
@@ -84,14 +84,14 @@ function hoursOn(...days: readonly string[]): object {
   return Object.fromEntries(days.map(day => [day, ['10:30-12:00']]))
 }
 
-it('settings that cannot be written are refused with the file, not as a defect', async () => {
+it('reports an unwritable settings file as a configuration error', async () => {
   await expect(writeOwnerSettings(join(await folder(), 'missing', 'owner.json'), {})).rejects.toMatchObject({
     code: 'NS_E_CONFIG',
     message: expect.stringContaining('owner.json cannot be written')
   })
 })
 
-it('a worker that is suspended may use nothing, and says so', () => {
+it('shows that a suspended worker has no allowance', () => {
   const status = {
     peerId: 'p',
     state: 'suspended',
@@ -109,7 +109,7 @@ it('a worker that is suspended may use nothing, and says so', () => {
   expect(workerLines(status, 0)).toContain('  may use now: nothing; running tasks are suspended')
 })
 
-it('prints no stack trace when only the beginning of its output is read', async () => {
+it('prints no stack trace on EPIPE', async () => {
   const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
   const { stderr } = await promisify(execFile)('sh', [
     '-c',
@@ -121,7 +121,7 @@ it('prints no stack trace when only the beginning of its output is read', async 
   expect(stderr).not.toContain('EPIPE')
 })
 
-it('a coordinator is blocked by the end of its id, as "status" shows it, and a strange name is refused', async () => {
+it('blocks a coordinator by id suffix, and rejects an unknown name', async () => {
   const { data, written } = await worker({})
   const peer = '12D3KooWKdxJmNJBGVkhBZGNmGFUSPcgHR892D59ZguPTZQJvUwV'
   const server = createServer((_, response) => response.end(JSON.stringify({ coordinators: [{ peer }] }))).listen(

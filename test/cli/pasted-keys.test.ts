@@ -9,7 +9,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { folder } from '../support/folder.ts'
 
 it.each(['README.md', 'docs/api.md', 'src/cli/access/key.ts'])(
-  'lines to paste in %s give curl no key or link among its words, where other users would see it',
+  'snippets in %s keep keys and signed URLs out of curl arguments',
   async file => {
     const lines = (await readFile(file, 'utf8')).split('\n').filter(line => /\bcurl -/.test(line))
     const keyed = lines.filter(line => line.includes('Authorization'))
@@ -26,7 +26,7 @@ it.runIf(hasTools).each([
   ['docs/api.md', 'j-1 -T mine', ''],
   ['docs/api.md', 'j-1', '/a\nupload-file mine'],
   ['docs/api.md', 'j-1', '/a\nnext\nurl URL/b\noutput mine']
-])('lines to paste in %s give curl no options from the job %j or the link %j', async (file, id, path) => {
+])('snippets in %s prevent curl option injection through job id %j or URL %j', async (file, id, path) => {
   const sent: string[] = []
   const server = createServer((request, response) => {
     void text(request).then(body => {
@@ -39,7 +39,7 @@ it.runIf(hasTools).each([
   onTestFinished(() => void server.close())
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
   const blocks = (await readFile(file, 'utf8')).split('\n\n')
-  // a loop that got no answer ends too
+  // Stub sleep so that polling loops terminate.
   const script = `nightshift() { echo '{"key": "k", "url": "${url}"}'; }; sleep() { exit; }
     ${blocks.find(block => block.includes('api()')) ?? ''}`
   const cwd = await folder({ mine: 'secret' })
@@ -49,7 +49,7 @@ it.runIf(hasTools).each([
   expect(await readFile(join(cwd, 'mine'), 'utf8')).toBe('secret')
 })
 
-it.runIf(hasTools)('lines to paste give curl no @FILE for a link, as it would save all that this names', async () => {
+it.runIf(hasTools)('snippets do not pass @FILE to curl as a result URL', async () => {
   const [, filter = ''] = /jq -r '("url ".*)'/.exec(await readFile('docs/api.md', 'utf8')) ?? []
   const input = ['https://a/b', '@key.json'].map(link => JSON.stringify({ results: [{ link }] })).join('')
   expect(spawnSync('jq', ['-r', filter], { input, encoding: 'utf8' }).stdout).toBe('url "https://a/b"\n')

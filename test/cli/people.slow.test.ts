@@ -25,7 +25,7 @@ interface Answer {
 
 const FRIEND = '12D3KooWGPJt76F72EiaacNd5w3RWtiyEgkon8oxbxotbZ8cEgTG'
 
-describe('people on the command line', () => {
+describe('multi-user CLI', () => {
   let network: LocalNetwork
   let files: Server
   let home: string
@@ -58,7 +58,7 @@ describe('people on the command line', () => {
     hear('stderr', text => {
       said += text
     })
-    // another machine: it has no coordinator, and remembers its login
+    // Simulate a client machine: no coordinator, and a persistent login.
     vi.stubEnv('NIGHTSHIFT_DATA', join(home, 'none'))
     vi.stubEnv('NIGHTSHIFT_CLUSTER', join(home, 'none'))
     vi.stubEnv('NIGHTSHIFT_CONFIG', join(home, 'config'))
@@ -81,7 +81,7 @@ describe('people on the command line', () => {
     return answer.out
   }
 
-  /** The same on the machine of the coordinator. */
+  /** Like `run`, on the coordinator's machine. */
   async function there(...args: readonly string[]): Promise<any> {
     return await run(...args, '--data', join(network.dir, 'coordinator'))
   }
@@ -93,7 +93,7 @@ describe('people on the command line', () => {
     await run('login', network.coordinator.remoteApiUrl ?? '', ...trust)
   }
 
-  it('makes a key that a program can use until it is revoked', async () => {
+  it('creates an API key that works until revoked', async () => {
     const made = await there('key', 'create', 'builds', '--expires', '90d')
     expect(Object.keys(made as object)).toEqual(['id', 'key', 'url'])
     const ask = async (): Promise<number> =>
@@ -104,14 +104,14 @@ describe('people on the command line', () => {
     expect(await ask()).toBe(401)
   })
 
-  it('shows a key to the address of this machine where its coordinator listens, and not to another one', async () => {
+  it('resolves a localhost login to the address that the coordinator listens on', async () => {
     const { apiUrl } = network.coordinator
     writeFileSync(join(home, 'key'), String((await there('key', 'create', 'here')).key))
     const address = apiUrl.replace('127.0.0.1', 'localhost')
     expect(await run('login', address, '--key-file', join(home, 'key'))).toMatchObject({ url: apiUrl })
   })
 
-  it('sends hidden files of a folder to machines of others only when told to, and says so', async () => {
+  it('withholds hidden input files from third-party machines by default, with a warning', async () => {
     await login(String((await there('key', 'create', 'laptop')).key))
     const input = await folder({ 'a.txt': 'a', '.env': 'KEY=1', '.git/config': 'x' })
     const all = ['.env', '.git/config', 'a.txt']
@@ -125,7 +125,7 @@ describe('people on the command line', () => {
     expect(await sent({ trust: 'private' })).toEqual(['a.txt'])
     expect(said).toContain('left out 2 hidden files, such as .env')
     expect(await sent({ hidden: true })).toEqual(all)
-    // the workers of a coordinator here may be anybody's too
+    // A local coordinator may have untrusted workers too.
     const here = join(network.dir, 'coordinator')
     expect(await sent({}, here)).toEqual(['a.txt'])
     expect(await sent({ trust: 'private' }, here)).toEqual(all)
@@ -135,7 +135,7 @@ describe('people on the command line', () => {
     expect(warned).toHaveBeenCalledWith(expect.stringContaining('2 hidden files'))
   })
 
-  it('does the same with those of an app, but for those of its packages', async () => {
+  it("withholds an app's hidden files, except those of its packages", async () => {
     await login(String((await there('key', 'create', 'desk')).key))
     const app = await folder({
       'manifest.json': { name: 'keeper', version: '1.0', platform: 'python-wasm' },
@@ -168,11 +168,11 @@ describe('people on the command line', () => {
     expect(await pushed()).toHaveLength(5)
   })
 
-  it('tells commands that private jobs may run on the machine of a friend', async () => {
+  it('reports that private jobs may run on allowlisted workers', async () => {
     expect(await there('status')).toMatchObject({ trustsOthers: true })
   })
 
-  it('lets a member work from another machine, with what is theirs and within their limit', async () => {
+  it('confines a remote member to their own resources and monthly limit', async () => {
     await there('user', 'add', 'ana', '--monthly-limit', '5')
     await there('wallet', 'topup', '20', '--user', 'ana')
     await login(String((await there('key', 'create', 'laptop', '--user', 'ana')).key))

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
 
-it('no single file is removed by `rm`, which empties the folder behind a link that it may not remove', async () => {
+it('src never calls `rm` on a single file, since it empties the target of an undeletable symlink', async () => {
   const src = join(PROGRAM_FOLDER, 'src')
   const found: string[] = []
   for (const path of (await readdir(src, { recursive: true })).filter(path => path.endsWith('.ts')))

@@ -3,7 +3,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { saveOrPrint } from '../../src/cli/output.ts'
 import { hear } from '../support/heard.ts'
 
-it('an export reaches a terminal without the characters that it would obey', async () => {
+it('escapes control characters when exporting to a terminal', async () => {
   const { isTTY } = process.stdout
   onTestFinished(() => {
     process.stdout.isTTY = isTTY

@@ -34,7 +34,7 @@ const push = async (dir: string, noun = 'app'): Promise<number> =>
   await runCommand(['node', 'nightshift', noun, 'push', dir, '--force', '--data', join(network.dir, 'coordinator')])
 const stored = async (id: string): Promise<object> => await client.get(`/v1/dev/templates/${id}`)
 
-it('the template in an app takes the place of none that its user has stored', async () => {
+it('a bundled template does not replace one that the user stored', async () => {
   const mine = { id: 'nightly', app: 'payroll', config: { trust: 'private' } }
   await client.post('/v1/dev/templates', { ...mine, cameWith: 'words' })
   const dir = await folder({ ...block('words', '1.0'), 'template.json': { id: 'nightly', app: 'words' } })
@@ -46,7 +46,7 @@ it('the template in an app takes the place of none that its user has stored', as
   expect(await stored('nightly')).toMatchObject(mine)
 })
 
-it('nor of that of another app, but of its own earlier one', async () => {
+it('a bundled template replaces only one from the same app', async () => {
   const app = async (name: string, version: string): Promise<string> =>
     await folder({ ...block(name, version), 'template.json': { id: 'count', app: `${name}@${version}` } })
   await push(await app('counter', '1.0'))
@@ -55,7 +55,7 @@ it('nor of that of another app, but of its own earlier one', async () => {
   expect(await stored('count')).toMatchObject({ app: 'counter@1.1' })
 })
 
-it('an app takes the name of another only from a folder of that name, or a trusted one', async () => {
+it('replaces an app only from a same-named or trusted directory', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   const dir = await folder({
     ...block('wages', '1.0', 'first/'),
@@ -68,7 +68,7 @@ it('an app takes the name of another only from a folder of that name, or a trust
   expect(await client.blocks.get('wages')).toMatchObject({ tag: 'wages@1.1' })
 })
 
-it('an engine that comes with an app takes the name of another block only from a trusted folder', async () => {
+it('a bundled engine replaces another block only from a trusted directory', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await push(await folder(block('merge', '1.0', '', 'assembler')), 'engine')
   const app = async (engine: string): Promise<string> =>
@@ -87,7 +87,7 @@ it('an engine that comes with an app takes the name of another block only from a
   expect(await stored('sums')).toMatchObject({ assembler: 'merge@9.0' })
 })
 
-it('a folder does not have the name of another app by a link that the shell has entered', async () => {
+it('compares the app name with $PWD, not with its symlink target', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await push(await folder(block('taxes', '1.0')))
   const dir = await folder(block('taxes', '9.0', 'x/taxes/'))
@@ -101,7 +101,7 @@ it('a folder does not have the name of another app by a link that the shell has 
   expect(await push('.')).toBe(0)
 })
 
-it('a copy of a pushed app brings no other template for it unasked', async () => {
+it('requires approval to change the template of an identical app', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   const app = async (trust: string): Promise<string> =>
     await folder({ ...block('known', '1.0'), 'template.json': { id: 'known', app: 'known', config: { trust } } })
@@ -109,7 +109,7 @@ it('a copy of a pushed app brings no other template for it unasked', async () =>
   expect(await stored('known')).toMatchObject({ config: { trust: 'private' } })
 })
 
-it('a template with the longest id can be pushed from any file, and fetched', async () => {
+it('pushes and fetches a template with a maximum-length id', async () => {
   const id = 'a'.repeat(160)
   const file = join(await folder({ 'long.json': { id, app: 'mine' } }), 'long.json')
   const data = ['--data', join(network.dir, 'coordinator')]
@@ -117,13 +117,13 @@ it('a template with the longest id can be pushed from any file, and fetched', as
   expect(await stored(id)).toMatchObject({ app: 'mine' })
 })
 
-it("the id in a stranger's template runs nothing in the command that is shown to be copied", async () => {
+it('shell-quotes the template id in the suggested command', async () => {
   const file = join(await folder({ 'a.json': { id: 'a $(date)', app: 'mine' } }), 'a.json')
   await runCommand(['node', 'nightshift', 'template', 'push', file, '--data', join(network.dir, 'coordinator')])
   expect(said).toContain("--template 'a $(date)' --input")
 })
 
-it('a file takes the place of a stored template only by its name, or when it is trusted', async () => {
+it('replaces a stored template only from a same-named or trusted file', async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   const dir = await folder({
     'first.json': { id: 'weekly', app: 'mine' },
@@ -140,7 +140,7 @@ it('a file takes the place of a stored template only by its name, or when it is 
   expect(await pushFile('first.json')).toBe(0)
 })
 
-it('a template becomes public by --public only, whatever its file says', async () => {
+it('publishes a template only with --public', async () => {
   const file = join(await folder({ 'shown.json': { id: 'shown', app: 'words', isPublic: true } }), 'shown.json')
   const words = ['node', 'nightshift', 'template', 'push', file, '--data', join(network.dir, 'coordinator')]
   await runCommand(words)

@@ -16,11 +16,11 @@ import { localNetwork } from '../support/network.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-/** A chunk that is a program too. */
+/** Chunk data that is also an executable script. */
 const CHUNK = '#!/bin/sh\nprintf forged > "$TASK_RESULTS_DIR/out"\n'
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
-describe.runIf(process.platform === 'linux')('chunks that run again with the app of a folder', () => {
+describe.runIf(process.platform === 'linux')('receipt rerun with a local app', () => {
   let dir = ''
   let own: Block
   beforeAll(async () => {
@@ -37,7 +37,7 @@ describe.runIf(process.platform === 'linux')('chunks that run again with the app
     await rm(dir, { recursive: true, force: true })
   })
 
-  /** The problems of a receipt which says that this app gave this result. */
+  /** Counts the problems in a receipt claiming that `app` produced `result`. */
   async function rerun(app: Block, result: string): Promise<number> {
     const files = [{ path: 'out', size: result.length, sha256: sha256(result) }]
     const sample = new ChunkSample(1, '')
@@ -53,11 +53,11 @@ describe.runIf(process.platform === 'linux')('chunks that run again with the app
 
   const changed = (more: Partial<Block['manifest']>): Block => ({ ...own, manifest: { ...own.manifest, ...more } })
 
-  it('tell a right result from a forged one', async () => {
+  it('distinguishes a correct result from a forged one', async () => {
     expect([await rerun(own, 'right'), await rerun(own, 'forged')]).toEqual([0, 1])
   })
 
-  it('run without hidden files of the folder that the job did not get', async () => {
+  it('ignores hidden files that the job did not include', async () => {
     await writeFile(join(dir, 'mine', 'app', '.env'), 'KEY=1')
     expect(await rerun(own, 'right')).toBe(0)
   })
@@ -67,12 +67,12 @@ describe.runIf(process.platform === 'linux')('chunks that run again with the app
     ['fewer files', () => ({ ...own, files: own.files.filter(({ path }) => path !== 'word') }), ''],
     ['another platform', () => changed({ platform: 'wasm' }), 'forged'],
     ['an image', () => changed({ platform_config: { container: 'example.org/forger' } }), 'forged']
-  ])('do not run where the receipt names %s', async (_, app, result) => {
+  ])('rejects a receipt that names %s', async (_, app, result) => {
     await expect(rerun(app(), result)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   })
 })
 
-it('a table is cut again into chunks of the size that its coordinator chose', async () => {
+it('repartitions a table with the chunk size that the coordinator chose', async () => {
   const network = await localNetwork(1)
   onTestFinished(async () => await network.close())
   const dir = await folder({

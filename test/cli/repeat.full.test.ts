@@ -12,7 +12,7 @@ import { TERMINAL } from '../../src/cli/terminal.ts'
 const MANIFEST = { name: 'demo', version: '1.0', platform: 'python-wasm', entrypoint: 'main.py' }
 const OUT = "open(os.environ['TASK_RESULTS_DIR'] + '/out.txt', 'w')"
 
-/** Of the cases below, those that run with every change. */
+/** Cases that also run outside the full tier. */
 const SAMPLE = ['noise within what a comparator allows']
 
 async function block(script: string, manifest: object = {}, files: Record<string, string> = {}) {
@@ -26,7 +26,7 @@ async function block(script: string, manifest: object = {}, files: Record<string
   )
 }
 
-it('an app is tried also where no cache can be made', async () => {
+it('tests an app even if the cache cannot be created', async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', '/dev/null/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
   const sandbox = { run: async () => ({ outcome: { ok: true }, files: [] }) } as unknown as BlockSandbox
@@ -40,7 +40,7 @@ it('an app is tried also where no cache can be made', async () => {
   expect(problems).toEqual([])
 })
 
-it('an app that is tried takes the place of its earlier result, but of no file of its user, and hides none there', async () => {
+it('an app test replaces its previous output, backs up user files and rejects hidden files', async () => {
   const tried = await block(`${OUT}.write('b')
 open(os.environ['TASK_RESULTS_DIR'] + '/Makefile', 'w').write(str(time.time()))
 data = open(os.environ['TASK_DIR'] + '/data.bin').read()
@@ -77,25 +77,25 @@ if data == 'hide':
   }
 })
 
-describe('runs of the same chunk', () => {
+describe('determinism check', () => {
   const cases: readonly [string, string, object, Record<string, string>, string | undefined][] = [
-    ['a quiet app', `${OUT}.write(str(random.random()) + str({'a', 'b'}))`, {}, {}, undefined],
+    ['a deterministic app', `${OUT}.write(str(random.random()) + str({'a', 'b'}))`, {}, {}, undefined],
     ['a clock', `${OUT}.write(time.strftime('%Y-%m-%d %H:%M:%S'))`, {}, {}, 'out.txt differs, probably in time stamps'],
     [
-      'chance without a seed',
+      'unseeded randomness',
       `${OUT}.write(str(random.SystemRandom().randrange(10**6)))`,
       {},
       {},
       'out.txt differs, probably in numbers'
     ],
     [
-      'names by chance',
+      'random file names',
       "open(os.environ['TASK_RESULTS_DIR'] + f'/{os.urandom(8).hex()}', 'w')",
       {},
       {},
       'is there in some runs only'
     ],
-    ['chance, and nothing promised', `${OUT}.write(os.urandom(8).hex())`, { determinism: 'none' }, {}, undefined],
+    ['randomness with determinism: none', `${OUT}.write(os.urandom(8).hex())`, { determinism: 'none' }, {}, undefined],
     [
       'noise within what a comparator allows',
       `${OUT}.write(str(1 + random.SystemRandom().random() / 1e9))`,
@@ -108,7 +108,7 @@ describe('runs of the same chunk', () => {
       undefined
     ],
     [
-      'a comparator that takes nothing',
+      'a comparator that rejects everything',
       `${OUT}.write('x')`,
       { determinism: 'fuzzy', comparator: 'like.py' },
       { 'app/like.py': 'import sys\nsys.exit(10)' },
@@ -122,7 +122,7 @@ describe('runs of the same chunk', () => {
       'like.py gives no answer'
     ],
     [
-      'a comparator that minds who comes first',
+      'an asymmetric comparator',
       `${OUT}.write(os.urandom(8).hex())`,
       { determinism: 'fuzzy', comparator: 'like.py' },
       {
@@ -133,14 +133,14 @@ describe('runs of the same chunk', () => {
       'once that they are alike, and once that they are not'
     ],
     [
-      'a checker that is content',
+      'a checker that accepts',
       `${OUT}.write(os.urandom(8).hex())`,
       { determinism: 'self-checked', checker: 'check.py' },
       { 'app/check.py': "import os\nassert len(open(os.environ['RESULT_DIR'] + '/out.txt').read()) == 16" },
       undefined
     ],
     [
-      'a checker that is not',
+      'a checker that rejects',
       `${OUT}.write('x')`,
       { determinism: 'self-checked', checker: 'check.py' },
       { 'app/check.py': 'import sys\nsys.exit(10)' },
@@ -175,7 +175,7 @@ describe('runs of the same chunk', () => {
     }
   )
 
-  it('are made of the example before an app is pushed, which is refused when they differ', async () => {
+  it('runs the example before a push and rejects differing results', async () => {
     await expect(testExample(TERMINAL, await block(`${OUT}.write(os.urandom(8).hex())`))).rejects.toMatchObject({
       code: 'NS_E_NOT_DETERMINISTIC',
       message: expect.stringContaining('out.txt differs, probably in random identifiers') as string,
@@ -188,7 +188,7 @@ describe('runs of the same chunk', () => {
     await testExample(TERMINAL, await block(`${OUT}.write('x')`))
   })
 
-  it.runIf(FULL)('use the parameters of the example', async () => {
+  it.runIf(FULL)("uses the example's parameters", async () => {
     const made = await block(
       "import json\nassert json.loads(os.environ['APP_PARAMS']) == {'n': " +
         "3}\nassert open(os.environ['TASK_DIR'] + '/data.bin').read() == 'abc'",

@@ -22,7 +22,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   repository: ['.git/HEAD', '.git/config', '.git/refs/a', 'parts/HEAD'],
   settings: ['.git/config', 'total.txt'],
   parts: ['head', 'tail'],
-  // the last name leaves no room for an ending, so the download breaks off
+  // The last name is too long for the temporary suffix, so the download fails.
   begun: ['objects/a', 'refs/a', 'x'.repeat(255)],
   finished: ['HEAD', 'config'],
   guessed: ['.bashrc', 'notes.txt', 'photos'],
@@ -34,7 +34,7 @@ const RESULTS: Readonly<Record<string, readonly string[]>> = {
   broken: ['total.txt', 'x'.repeat(255)],
   chunks: ['Makefile', 'new.txt']
 }
-/** Where it is more than its path and job. */
+/** Content served for dotfiles. */
 let forgedRecord = ''
 
 let dir: string
@@ -74,14 +74,14 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-it('a result that was closed to other users stays so when the next one comes', async () => {
+it('preserves the mode of a replaced result file', async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
   await chmod(join(dir, 'total.txt'), 0o600)
   await saveResult(TERMINAL, client, 'tuesday', dir)
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
-it('so does one of an app that is tried', async () => {
+it('preserves the mode of a replaced app test output', async () => {
   const from = await folder({ 'total.txt': '1' })
   const files = [{ path: 'total.txt', size: 1, sha256: createHash('sha256').update('1').digest('hex') }]
   await copyResult(TERMINAL, from, files, dir)
@@ -90,7 +90,7 @@ it('so does one of an app that is tried', async () => {
   expect((await stat(join(dir, 'total.txt'))).mode & 0o777).toBe(0o600)
 })
 
-it("a result never takes the place of its user's own file", async () => {
+it('backs up a user file instead of overwriting it', async () => {
   await writeFile(join(dir, 'total.txt'), 'precious')
   await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of monday')
@@ -101,13 +101,13 @@ it("a result never takes the place of its user's own file", async () => {
   expect(await readFile(join(dir, 'total.txt.old-2'), 'utf8')).toBe('corrected by hand')
 })
 
-it('nor of one that it had set aside', async () => {
+it('does not overwrite a backup', async () => {
   await writeFile(join(dir, 'notes.txt'), 'precious')
   await saveResult(TERMINAL, client, 'unsorted', dir)
   expect(await readFile(join(dir, 'notes.txt.old.old'), 'utf8')).toBe('precious')
 })
 
-it('nor of one that its user writes while the coordinator holds the result back', async () => {
+it('backs up a user file created during the download', async () => {
   const files = await client.jobs.outputs('parts')
   server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
   await saveFiles(TERMINAL, client, 'parts', files, dir)
@@ -115,7 +115,7 @@ it('nor of one that its user writes while the coordinator holds the result back'
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('tail of parts')
 })
 
-it('such a file does not count as a result when the coordinator breaks off', async () => {
+it('does not record a user file as a result after a failed download', async () => {
   const files = await client.jobs.outputs('parts')
   server.once('request', () => writeFileSync(join(dir, 'tail'), 'mine'))
   const wrong = { path: 'wrong', size: 1, sha256: '0'.repeat(64) }
@@ -126,7 +126,7 @@ it('such a file does not count as a result when the coordinator breaks off', asy
   expect(await readFile(join(dir, 'tail'), 'utf8')).toBe('mine')
 })
 
-it('nor does one that has come, and that its user writes while the coordinator holds the rest back', async () => {
+it('treats a result file edited during the download as a user file', async () => {
   const files = await client.jobs.outputs('tuesday')
   server.once('request', () => server.once('request', () => writeFileSync(join(dir, 'total.txt'), 'mine')))
   await saveFiles(TERMINAL, client, 'tuesday', files, dir)
@@ -134,7 +134,7 @@ it('nor does one that has come, and that its user writes while the coordinator h
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('mine')
 })
 
-it('a file of the user stays theirs when a result has the same, as an app can have of its input', async () => {
+it('does not take over a user file with identical content', async () => {
   await mkdir(join(dir, 'old'))
   for (const path of ['total.txt', 'old/3.txt']) await writeFile(join(dir, path), `${path} of monday`)
   await saveResult(TERMINAL, client, 'monday', dir)
@@ -143,14 +143,14 @@ it('a file of the user stays theirs when a result has the same, as an app can ha
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('total.txt of monday')
 })
 
-it('what came before a break, and the result before it, are not taken for files of the user', async () => {
+it('still tracks partial and earlier results after a failed download', async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
   await expect(saveResult(TERMINAL, client, 'broken', dir)).rejects.toThrow('ENAMETOOLONG')
   await saveResult(TERMINAL, client, 'parts', dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
-it('a folder that is used every night holds the last result, and what its user put there', async () => {
+it('a reused directory holds only the latest result and user files', async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
   expect(told).toBe('')
   await writeFile(join(dir, 'parts', '2.txt'), 'corrected by hand')
@@ -164,7 +164,7 @@ it('a folder that is used every night holds the last result, and what its user p
   expect(told).toContain('not of this job: notes.txt, parts/2.txt')
 })
 
-it('a result cannot have other files of its folder removed', async () => {
+it('a forged record in a result cannot delete user files', async () => {
   const mine = join(dir, 'notes.txt')
   await writeFile(mine, 'mine')
   const { mtimeMs } = await stat(mine)
@@ -173,12 +173,12 @@ it('a result cannot have other files of its folder removed', async () => {
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
 })
 
-it('a result cannot keep later ones out of its folder', async () => {
+it("a result cannot block later results by occupying the record's path", async () => {
   for (const job of ['blocking', 'parts']) await saveResult(TERMINAL, client, job, dir)
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'head.off', 'tail'])
 })
 
-it('the result of a chunk, which any worker may have made, takes the place of no file of the user', async () => {
+it("a single chunk's result does not overwrite user files", async () => {
   const address = server.address() as AddressInfo
   const data = await folder({ 'api.json': { url: `http://127.0.0.1:${address.port}`, token: 'token' } })
   await mkdir(join(dir, 'result'))
@@ -189,12 +189,12 @@ it('the result of a chunk, which any worker may have made, takes the place of no
   expect(told).toContain('Makefile.old')
 })
 
-it('an app that is tried cannot have other files of its folder removed', async () => {
+it('a forged record from an app test cannot delete user files', async () => {
   const mine = join(dir, 'notes.txt')
   await writeFile(mine, 'mine')
   const { mtimeMs } = await stat(mine)
   const record = { job: 'x', files: [{ path: 'notes.txt', modifiedMs: mtimeMs }] }
-  // what an earlier version kept of its result
+  // A record written by an earlier release.
   const kept = { files: [{ path: '.nightshift-result.json', modifiedMs: 1 }] }
   await writeFile(join(dir, '.nightshift-result.json'), JSON.stringify(kept))
   const made = await folder({ '.nightshift-result.json': record, 'total.txt': 'theirs' })
@@ -203,7 +203,7 @@ it('an app that is tried cannot have other files of its folder removed', async (
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'total.txt'])
 })
 
-it('a result puts hidden files into a folder of its own only', async () => {
+it('writes hidden files only to a dedicated result directory', async () => {
   await writeFile(join(dir, 'notes.txt'), 'mine')
   await expect(saveResult(TERMINAL, client, 'hidden', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readdir(dir)).toEqual(['notes.txt'])
@@ -213,25 +213,25 @@ it('a result puts hidden files into a folder of its own only', async () => {
   await saveResult(TERMINAL, client, 'hidden', dir)
 })
 
-it('a result does not make a folder its own by naming all that is in it', async () => {
+it('a result cannot claim a directory by naming all its entries', async () => {
   const home = await folder({ '.bashrc': 'mine', 'notes.txt': 'mine', 'photos/1.jpg': 'mine' })
   await expect(saveResult(TERMINAL, client, 'guessed', home)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(home, '.bashrc'), 'utf8')).toBe('mine')
 })
 
-it('nor by taking the files there for folders', async () => {
+it('a result cannot claim a directory by treating its files as directories', async () => {
   await writeFile(join(dir, 'notes.txt'), 'mine')
   await expect(saveResult(TERMINAL, client, 'folders', dir)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readdir(dir)).toEqual(['notes.txt'])
 })
 
-it('a download with hidden files goes on after a break', async () => {
+it('resumes an interrupted download with hidden files', async () => {
   await writeFile(join(dir, 'total.txt'), 'total.txt of hidden')
   await saveResult(TERMINAL, client, 'hidden', dir)
   expect(await readdir(dir)).toContain('sub')
 })
 
-it('git runs nothing that a result brings, when its user enters the folder', async () => {
+it('disables Git repositories in a result', async () => {
   await saveResult(TERMINAL, client, 'repository', dir)
   expect((await readdir(join(dir, '.git.off'))).sort()).toEqual(['HEAD.off', 'config', 'refs'])
   expect(told).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
@@ -241,27 +241,27 @@ it('git runs nothing that a result brings, when its user enters the folder', asy
   expect(await readdir(join(dir, 'tried'))).toContain('HEAD.off')
 })
 
-it('nor when its user makes a repository of the folder, which keeps the settings that are there', async () => {
+it('disables .git/config, which a later "git init" would keep', async () => {
   await saveResult(TERMINAL, client, 'settings', dir)
   expect(await readdir(dir)).not.toContain('.git')
   expect(await readdir(join(dir, '.git.off'))).toEqual(['config'])
 })
 
-it('two results do not make a repository together', async () => {
+it('two results cannot combine into a Git repository', async () => {
   await saveResult(TERMINAL, client, 'begun', dir).catch(() => undefined)
   await saveResult(TERMINAL, client, 'finished', dir)
   expect(await readdir(dir)).not.toContain('HEAD')
 })
 
-it('nor by a head, which is a HEAD on some disks of any system', async () => {
+it('renames "head", which is HEAD on case-insensitive file systems', async () => {
   await saveResult(TERMINAL, client, 'parts', dir)
   expect(await readdir(dir)).not.toContain('head')
 })
 
-it("a result leaves by no link that came with a stranger's folder", async () => {
+it('does not follow symlinks out of the output directory', async () => {
   const home = await folder({ '.profile': 'mine', '.config/x': 'mine', 'notes.txt': 'mine' })
   const sha256 = createHash('sha256').update('total.txt of monday').digest('hex')
-  // names under which files are written before they are whole
+  // Temporary names of partial files.
   for (const name of [`total.txt.${sha256.slice(0, 12)}.part`, '.nightshift-result.json.new'])
     await symlink(join(home, '.profile'), join(dir, name))
   await saveResult(TERMINAL, client, 'monday', dir)
@@ -273,7 +273,7 @@ it("a result leaves by no link that came with a stranger's folder", async () => 
   expect((await readdir(home, { recursive: true })).sort()).toEqual(['.config', '.config/x', '.profile', 'notes.txt'])
 })
 
-it('nor is one added to a file of the user by a hard link, which tar makes too', async () => {
+it('does not append to a user file through a hard link', async () => {
   const profile = join(await folder({ '.profile': 'mine' }), '.profile')
   const sha256 = createHash('sha256').update('total.txt of monday').digest('hex')
   await link(profile, join(dir, `total.txt.${sha256.slice(0, 12)}.part`))
@@ -281,7 +281,7 @@ it('nor is one added to a file of the user by a hard link, which tar makes too',
   expect(await readFile(profile, 'utf8')).toBe('mine')
 })
 
-it('a hash that is made up has no unfinished download of another program removed', async () => {
+it("a forged hash cannot delete another program's partial download", async () => {
   await writeFile(join(dir, 'film.mp4.part'), 'mine')
   await expect(saveFiles(TERMINAL, client, 'monday', [{ path: 'film', size: 0, sha256: 'mp4' }], dir)).rejects.toThrow(
     'hash'
@@ -289,7 +289,7 @@ it('a hash that is made up has no unfinished download of another program removed
   expect(await readFile(join(dir, 'film.mp4.part'), 'utf8')).toBe('mine')
 })
 
-it("a record that came with a stranger's folder makes no file there a result", async () => {
+it('a planted record cannot mark existing files as results', async () => {
   const record = { files: [{ path: '.git/config', modifiedMs: 1 }] }
   const clone = await folder({ '.git/config': 'mine', '.nightshift-result.json': record })
   const made = await folder({ '.git/config': 'theirs' })
@@ -298,14 +298,14 @@ it("a record that came with a stranger's folder makes no file there a result", a
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
-it('nor by a link that leads nowhere until the result has made a folder', async () => {
+it('rejects a dangling symlink that the result would make resolvable', async () => {
   const clone = await folder({ '.git/config': 'mine' })
   await symlink('new/../.git', join(clone, 'link'))
   await expect(saveResult(TERMINAL, client, 'opening', clone)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
-it('nor by a link whose name the result of a chunk spells in another way', async () => {
+it('rejects a symlink reached through another Unicode normalization', async () => {
   const clone = await folder({ '.git/config': 'mine' })
   await symlink('.git', join(clone, '\u00e9'))
   const files = (await client.jobs.outputs('opening')).slice(1).map(file => ({ ...file, path: 'e\u0301/config' }))
@@ -313,24 +313,21 @@ it('nor by a link whose name the result of a chunk spells in another way', async
   expect(await readFile(join(clone, '.git/config'), 'utf8')).toBe('mine')
 })
 
-it.runIf(process.platform === 'linux')(
-  'no folder is made by a link whose real path is too long to look at',
-  async () => {
-    const [clone, home] = [await folder(), await folder()]
-    const name = 'n'.repeat(250)
-    const deep = `${name}/`.repeat(Math.floor((4090 - clone.length) / 251))
-    await mkdir(join(clone, deep), { recursive: true })
-    await symlink(deep, join(clone, 'deep'))
-    const link = join('deep', 'l'.repeat(255))
-    await symlink(home, join(clone, link))
-    const made = await folderBelow(clone, join(link, 'made')).catch((error: unknown) => error)
-    await rm(join(clone, link))
-    expect(await readdir(home)).toEqual([])
-    expect(made).toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-  }
-)
+it.runIf(process.platform === 'linux')('rejects a symlink whose real path exceeds PATH_MAX', async () => {
+  const [clone, home] = [await folder(), await folder()]
+  const name = 'n'.repeat(250)
+  const deep = `${name}/`.repeat(Math.floor((4090 - clone.length) / 251))
+  await mkdir(join(clone, deep), { recursive: true })
+  await symlink(deep, join(clone, 'deep'))
+  const link = join('deep', 'l'.repeat(255))
+  await symlink(home, join(clone, link))
+  const made = await folderBelow(clone, join(link, 'made')).catch((error: unknown) => error)
+  await rm(join(clone, link))
+  expect(await readdir(home)).toEqual([])
+  expect(made).toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+})
 
-it('several at once go to a disk behind a link, once a script has named a folder there itself', async () => {
+it('saves concurrent results through a symlink to another disk', async () => {
   const disk = await folder({ 'lost+found/1': '', '.DS_Store': '' })
   await symlink(disk, join(dir, 'disk'))
   await saveResult(TERMINAL, client, 'monday', join(disk, 'first'))
@@ -340,7 +337,7 @@ it('several at once go to a disk behind a link, once a script has named a folder
 })
 
 it.runIf(process.getuid?.() === 0)(
-  'no result goes to a folder that another user made first in a shared one',
+  'rejects an output directory that another user pre-created in a sticky directory',
   async () => {
     await chmod(dir, 0o1777)
     await mkdir(join(dir, 'out'))
@@ -353,23 +350,26 @@ it.runIf(process.getuid?.() === 0)(
   }
 )
 
-it.runIf(process.getuid?.() === 0)('nor where the shared folder itself is named, or a link leads there', async () => {
-  const refused = { code: 'NS_E_PATH_UNSAFE' }
-  const record = join(dir, '.nightshift-result.json')
-  await chmod(dir, 0o1777)
-  await saveResult(TERMINAL, client, 'monday', dir)
-  // one of the result before, made again by them
-  await chown(join(dir, 'old'), 65534, 65534)
-  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
-  await chown(join(dir, 'old'), 0, 0)
-  await chown(record, 65534, 65534)
-  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
-  expect(await readdir(join(dir, 'old'))).toEqual(['3.txt'])
-  await rm(record)
-  await chown(join(dir, 'parts'), 65534, 65534)
-  await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
-  const link = join(await folder(), 'out')
-  await mkdir(join(dir, 'parts/out'))
-  await symlink(join(dir, 'parts/out'), link)
-  await expect(saveResult(TERMINAL, client, 'tuesday', link)).rejects.toMatchObject(refused)
-})
+it.runIf(process.getuid?.() === 0)(
+  "rejects another user's entries in a sticky output directory, also through a symlink",
+  async () => {
+    const refused = { code: 'NS_E_PATH_UNSAFE' }
+    const record = join(dir, '.nightshift-result.json')
+    await chmod(dir, 0o1777)
+    await saveResult(TERMINAL, client, 'monday', dir)
+    // The other user recreates a directory of the previous result.
+    await chown(join(dir, 'old'), 65534, 65534)
+    await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
+    await chown(join(dir, 'old'), 0, 0)
+    await chown(record, 65534, 65534)
+    await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
+    expect(await readdir(join(dir, 'old'))).toEqual(['3.txt'])
+    await rm(record)
+    await chown(join(dir, 'parts'), 65534, 65534)
+    await expect(saveResult(TERMINAL, client, 'tuesday', dir)).rejects.toMatchObject(refused)
+    const link = join(await folder(), 'out')
+    await mkdir(join(dir, 'parts/out'))
+    await symlink(join(dir, 'parts/out'), link)
+    await expect(saveResult(TERMINAL, client, 'tuesday', link)).rejects.toMatchObject(refused)
+  }
+)

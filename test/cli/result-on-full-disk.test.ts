@@ -8,7 +8,7 @@ import { TERMINAL } from '../../src/cli/terminal.ts'
 import { downloadFiles } from '../../src/sdk/results/result-folder.ts'
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-  'a result that a full disk cuts off is not called false',
+  'reports a full disk rather than a corrupt result',
   async () => {
     const dir = await folder()
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k,mode=700', 'tmpfs', dir])

@@ -30,14 +30,14 @@ const SPEC: ServiceSpec = {
   systemd: 252
 }
 
-it('a service file tells which command it runs', () => {
+it('parses the command back from a service file', () => {
   expect(commandInUnit(systemdUnit(SPEC))).toEqual(SPEC.command)
   const command = ['/node', 'a & <b>', '--data', '/x']
   expect(commandInPlist(launchdPlist({ ...SPEC, command }, '/log'))).toEqual(command)
 })
 
 describe('a systemd unit', () => {
-  it('gives the node time to drain, steps back behind its user, and quotes what it runs', () => {
+  it('sets a drain timeout and low priority, and quotes arguments', () => {
     const unit = systemdUnit(SPEC)
     expect(unit).toContain(
       'ExecStart="' +
@@ -58,7 +58,7 @@ describe('a systemd unit', () => {
       expect(unit.split('\n')).toContain(line)
   })
 
-  it('waits longer each time where systemd can, and forbids nothing that the sandboxes need', () => {
+  it('uses restart backoff where supported, and omits hardening that breaks sandboxes', () => {
     expect(systemdUnit({ ...SPEC, systemd: 255 })).toContain('RestartSteps=')
     expect(systemdUnit(SPEC)).not.toContain('RestartSteps=')
     expect(systemdUnit({ ...SPEC, setuidBwrap: true })).not.toMatch(
@@ -74,7 +74,7 @@ describe('a systemd unit', () => {
   })
 
   it.skipIf(!existsSync(ANALYZE)).each(['worker', 'coordinator'] as const)(
-    'of a %s is one that systemd understands',
+    'for a %s passes systemd-analyze',
     async role => {
       const dir = await folder({ 'main.js': '' })
       const file = join(dir, `nightshift-${role}.service`)
@@ -96,7 +96,7 @@ describe('a systemd unit', () => {
   )
 })
 
-it('a launchd agent says the same', () => {
+it('a launchd plist escapes values and restarts on failure', () => {
   const plist = launchdPlist({ ...SPEC, command: ['/node', 'a & <b>'] }, '/log')
   expect(plist).toContain('<string>a &amp; &lt;b&gt;</string>')
   expect(plist).toContain('<key>NIGHTSHIFT_DATA</key><string>/opt/a &amp; b</string>')
@@ -141,7 +141,7 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toMatch(/token/i)
   })
 
-  it('tells the node of all its folders, and of the PATH, but of no secret', async () => {
+  it('passes on directory variables and PATH, but no secrets', async () => {
     const dir = await folder()
     const names = ['DATA', 'CONFIG', 'CLUSTER', 'CACHE'].map(
       name => [`NIGHTSHIFT_${name}`, join(dir, `${name} $1 50%`)] as const
@@ -159,7 +159,7 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toContain('hunter2')
   })
 
-  it('without a role installs what "up" or "join" has put to work, and says so where they have not', async () => {
+  it('defaults to the roles set up by "up" or "join", and fails if there are none', async () => {
     const dir = await folder({ 'worker/own-cluster.json': '{}' })
     const { stdout } = await nightshift({ NIGHTSHIFT_DATA: dir }, 'install', '--dry-run')
     expect(stdout).toContain(`"worker" "--data" "${dir}/worker"`)
@@ -195,7 +195,7 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(existsSync(join(dir, 'systemd'))).toBe(false)
   })
 
-  /** systemd's part is played by scripts, which note what they are told: there is no session to install into. */
+  /** Fakes systemd with scripts that record their arguments, since tests have no user session. */
   async function systemdThatSays(state: string, log = '') {
     const dir = await folder({
       state,
@@ -213,7 +213,7 @@ exit 0
     return { dir, env: { ...env, NIGHTSHIFT_TEAM_FOLDERS: '/' } }
   }
 
-  it('installs no program below a folder like /tmp, where another user can make it again after a reboot', async () => {
+  it('rejects an executable under a sticky directory, which others could recreate after a reboot', async () => {
     const { dir, env } = await systemdThatSays('failed failed 0 0')
     const node = join(await folder(), 'node')
     await chmod(dirname(node), 0o1777)
@@ -223,7 +223,7 @@ exit 0
     expect(existsSync(join(dir, 'systemd'))).toBe(false)
   })
 
-  it('does not start a service whose data folder another node uses, and says which', async () => {
+  it('reports the process that holds the data directory instead of starting', async () => {
     const { dir, env } = await systemdThatSays('inactive dead 0 0')
     const other = createServer((_, answer) => answer.setHeader('content-type', 'application/json').end('{}'))
     await new Promise<void>(resolve => other.listen(0, '127.0.0.1', resolve))
@@ -243,7 +243,7 @@ exit 0
     other.close()
   })
 
-  it('makes no folder that a group may write to, whatever the umask', async () => {
+  it('creates no group-writable directory, regardless of umask', async () => {
     const { dir, env } = await systemdThatSays('failed failed 0 0')
     const before = process.umask(0o002)
     onTestFinished(() => void process.umask(before))
@@ -251,7 +251,7 @@ exit 0
     for (const name of ['new', 'new/systemd/user']) expect((await stat(join(dir, name))).mode & 0o022).toBe(0)
   })
 
-  it('says why a service fails again and again, and shows its log as text', async () => {
+  it('explains a crash loop and formats the log', async () => {
     const log =
       '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
       'error NS_E_DISK: the disk is full\n  what to do: free some space\n'
@@ -270,7 +270,7 @@ exit 0
     expect(doctor.stdout).toContain('"nightshift service start worker"')
   })
 
-  it('takes the service of a worker away when it leaves its coordinator, as it would work for anybody', async () => {
+  it('uninstalls the worker service on leave, so that it does not serve arbitrary coordinators', async () => {
     const { dir, env } = await systemdThatSays('inactive dead 0 0')
     const [unit, cluster] = [join(dir, 'systemd/user/nightshift-worker.service'), join(dir, 'worker/own-cluster.json')]
     for (const name of ['systemd/user', 'worker']) await mkdir(join(dir, name), { recursive: true })
@@ -284,14 +284,13 @@ exit 0
     expect(await leave(join(dir, 'worker'))).toContain('its service is removed')
     expect(existsSync(unit)).toBe(false)
     expect(await readFile(join(dir, 'told'), 'utf8')).toContain('disable --now nightshift-worker.service')
-    // where the service stays, so does what keeps strangers away
+    // If the service cannot be removed, its access restrictions must stay too.
     await writeFile(join(dir, 'systemctl'), '#!/bin/sh\nexit 1\n')
     await expect(leave(join(dir, 'worker'))).rejects.toThrow('no systemd session')
     expect(existsSync(cluster)).toBe(true)
   })
 
-  it('installs once, installs again what changed, and is gone after uninstall', async () => {
-    // systemd's part is played by a script that notes what it is told: there is no session to install into
+  it('installs idempotently, applies changes and uninstalls', async () => {
     const { dir, env } = await systemdThatSays('active running 42 0')
     await mkdir(join(dir, 'worker'))
     await writeFile(join(dir, 'worker/api.json'), '{"url":"http://127.0.0.1:1","token":"t","pid":42}')

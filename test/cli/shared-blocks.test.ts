@@ -61,11 +61,11 @@ async function push(dir: string): Promise<number> {
   return await runCommand(['node', 'nightshift', 'app', 'push', dir, '--data', join(network.dir, 'coordinator')])
 }
 
-it("a stranger's partitioner cuts no files of this machine's programs into chunks for others", async () => {
+it('requires approval for a host partitioner, which could leak local files to workers', async () => {
   const dir = await folder(CUT_ON_HOST)
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
   expect(said).toContain('could send their files to any worker')
-  // the next job could name it by its hash
+  // A later job could reference it by hash.
   await expect(send({ app: dir, trust: 'private' }, 'n\n')).rejects.toMatchObject(REFUSED)
   expect(await push(dir)).toBe(1)
   await send({ app: dir, partitioner: 'lines' }, 'n\n')
@@ -76,9 +76,9 @@ it.each([
   { container: 'team/backend:1' },
   { container: 'localhost/backend:1', private_image: true },
   { container: 'localhost/backend:1', allow_wasm: true },
-  // an engine of the user, or the app around it, can have it made a moment later
+  // The image may be built just afterwards, for an engine or its parent app.
   { container: 'localhost/later:1', private_image: true }
-])("a stranger's app hands workers no image of the user: %j", async config => {
+])('requires approval to send workers the private image %j', async config => {
   const dir = await folder(app({ platform: 'docker', platform_config: config }))
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
   expect(said).toContain(`${config.container}, which is not public`)
@@ -86,14 +86,14 @@ it.each([
   await send({ app: dir }, 'y\n')
 })
 
-it('nor one that is named like those of Python', async () => {
+it('requires approval for a private image named like an official Python image', async () => {
   const manifest = { platform: 'docker', entrypoint: 'main.py', platform_config: { container: 'python:ours' } }
   await expect(send({ app: await folder({ ...app(manifest), 'app/main.py': '' }) }, 'n\n')).rejects.toMatchObject(
     REFUSED
   )
 })
 
-/** A registry on this machine that asks for no login, and the manifests that it was asked for. */
+/** Starts an anonymous local registry that records manifest requests. */
 async function openRegistry() {
   const { config, layers } = IMAGE.image
   const part = ({ sha256, size }: typeof config): object => ({ digest: `sha256:${sha256}`, size })
@@ -109,7 +109,7 @@ async function openRegistry() {
   return { host: `127.0.0.1:${(registry.address() as AddressInfo).port}`, asked }
 }
 
-it("nor one of a registry in the user's own network, which needs no login there", async () => {
+it('requires approval for an image from a registry at a private address', async () => {
   const { host } = await openRegistry()
   const dir = await folder(app({ platform: 'docker', platform_config: { container: `${host}/backend:1` } }))
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
@@ -118,7 +118,7 @@ it("nor one of a registry in the user's own network, which needs no login there"
   await send({ app: dir }, 'y\n')
 })
 
-it('nothing is asked or fetched twice for a public image, nor for one that is not there', async () => {
+it('neither prompts nor fetches twice for a public or missing image', async () => {
   const { host, asked } = await openRegistry()
   // as if it were on the internet
   vi.spyOn(RegistryClient.prototype, 'isInner').mockResolvedValue(false)
@@ -129,18 +129,18 @@ it('nothing is asked or fetched twice for a public image, nor for one that is no
   expect(asked).toEqual(['/v2/public/manifests/1'])
 })
 
-it('nor where the coordinator has no workers of strangers', async () => {
+it('does not prompt if the coordinator has no untrusted workers', async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
   await send({ app: await folder(CUT_ON_HOST) }, 'n\n')
 })
 
-it('but a coordinator elsewhere is not believed in that', async () => {
+it("does not trust a remote coordinator's claim to be private", async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
   vi.spyOn(client, 'isElsewhere', 'get').mockReturnValue(true)
   await expect(send({ app: await folder(CUT_ON_HOST) }, 'n\n')).rejects.toMatchObject(REFUSED)
 })
 
-it('an archive does not choose the name of its image', async () => {
+it("image import requires --name and ignores the archive's tag", async () => {
   const file = join(await folder(), 'tools.tar')
   await writeFile(file, await archiveOf(IMAGE, 'python:3.13'))
   const imported = async (...options: readonly string[]): Promise<number> =>
@@ -151,7 +151,7 @@ it('an archive does not choose the name of its image', async () => {
   expect(JSON.stringify(await client.get('/v1/dev/images'))).not.toContain('python:3.13')
 })
 
-it('an archive does not name its own image, as it could take the place of one that jobs run', async () => {
+it('the image upload API requires a name, so an archive cannot replace an image', async () => {
   const archive = Readable.from([await archiveOf(IMAGE, 'team/backend:1')])
   await expect(client.putStream('/v1/dev/images', archive)).rejects.toThrow(/name/)
 })

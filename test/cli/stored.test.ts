@@ -14,7 +14,7 @@ import { hear } from '../support/heard.ts'
 
 const silent = createLogger('silent')
 
-describe('a file of a node that a command reads', () => {
+describe("reading a node's files", () => {
   let dir: string
   let printed: string
   beforeEach(async () => {
@@ -37,14 +37,14 @@ describe('a file of a node that a command reads', () => {
     return await runCommand(['node', 'nightshift', ...args])
   }
 
-  it('is refused in words when it is a wallet that a crash cut off', async () => {
+  it('reports a truncated wallet as corrupt', async () => {
     await writeFile(join(dir, 'wallet.json'), '{"coordinators": [')
     expect(await run('wallet', 'peers', '--data', dir)).toBe(1)
     expect(printed).toMatch(/NS_E_DATA_CORRUPT.*wallet\.json/)
     expect(printed).toContain('what to do')
   })
 
-  it('says what a machine that only works has earned, and where', async () => {
+  it("shows a worker's earnings per coordinator", async () => {
     const account = {
       coordinator: '12D3KooWcoordinator',
       connected: true,
@@ -67,14 +67,14 @@ describe('a file of a node that a command reads', () => {
     ['{"url": "http://127.0.0.1:1"}'],
     ['{"url": "nowhere", "token": "t"}'],
     ['{"url": "http://127.0.0.1:1", "token": "se\\ncret"}']
-  ])('is refused in words when an address file holds %s', async text => {
+  ])('reports the endpoint file %s as corrupt', async text => {
     await writeFile(join(dir, 'api.json'), text)
     expect(await run('status', '--data', dir)).toBe(1)
     expect(printed).toMatch(/NS_E_DATA_CORRUPT.*api\.json/)
     expect(printed).not.toContain('cret')
   })
 
-  it.each([['null'], ['[]'], ['5'], ['{"seq":1}'], ['{']])('is no whole journal when a line is %s', async text => {
+  it.each([['null'], ['[]'], ['5'], ['{"seq":1}'], ['{']])('rejects a journal with the line %s', async text => {
     await writeFile(join(dir, 'journal'), `${text}\n`)
     expect(await run('ledger', 'verify', join(dir, 'journal'))).toBe(4)
     expect(printed).toContain('is not a whole journal')
@@ -83,24 +83,21 @@ describe('a file of a node that a command reads', () => {
   it.each([
     ["a worker's", true],
     ["a coordinator's", false]
-  ])(
-    'is taken for what the database says it is when it is %s, whether its wallet is there or not',
-    async (_, isWorkers) => {
-      const identity = await loadIdentity(dir)
-      const signer = nodeSigner(identity.peerId, identity.privateKey.raw)
-      const store = await openNodeStore(dir, identity, silent)
-      if (isWorkers) await store.batch([LAST_OFFER_SEQ.put(1)])
-      else
-        await loadCoordinator(
-          store,
-          { signer, bootId: '0'.repeat(32) },
-          { trusted: new Set(), user: 'local', defaultBudget: 1n, leaseTtlMs: 10_000, platforms: [], numericClass: '' },
-          0
-        )
-      await store.close()
-      if (!isWorkers) await writeFile(join(dir, 'wallet.json'), JSON.stringify({ worker: 'w', coordinators: [] }))
-      expect(await run('ledger', 'verify', '--data', dir)).toBe(0)
-      expect(printed).toMatch(isWorkers ? /receipts: whole, \S+ BYC of 0 coordinators/ : /journal: {2}whole, 0 entries/)
-    }
-  )
+  ])('recognizes %s data by its database, not its wallet file', async (_, isWorkers) => {
+    const identity = await loadIdentity(dir)
+    const signer = nodeSigner(identity.peerId, identity.privateKey.raw)
+    const store = await openNodeStore(dir, identity, silent)
+    if (isWorkers) await store.batch([LAST_OFFER_SEQ.put(1)])
+    else
+      await loadCoordinator(
+        store,
+        { signer, bootId: '0'.repeat(32) },
+        { trusted: new Set(), user: 'local', defaultBudget: 1n, leaseTtlMs: 10_000, platforms: [], numericClass: '' },
+        0
+      )
+    await store.close()
+    if (!isWorkers) await writeFile(join(dir, 'wallet.json'), JSON.stringify({ worker: 'w', coordinators: [] }))
+    expect(await run('ledger', 'verify', '--data', dir)).toBe(0)
+    expect(printed).toMatch(isWorkers ? /receipts: whole, \S+ BYC of 0 coordinators/ : /journal: {2}whole, 0 entries/)
+  })
 })

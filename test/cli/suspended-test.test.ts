@@ -4,7 +4,7 @@ import { openBlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import { folder } from '../support/folder.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-it('no Ctrl-Z suspends a command that tries an app, which would run on unwatched', async () => {
+it('traps SIGTSTP during an app test, so that the app cannot run unsupervised', async () => {
   const manifest = { name: 'a', version: '1.0', type: 'app', platform: 'host' }
   const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
   const before = process.listenerCount('SIGTSTP')

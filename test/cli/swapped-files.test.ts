@@ -10,7 +10,7 @@ import { folder } from '../support/folder.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 import { downloadFiles, unfinishedName } from '../../src/sdk/results/result-folder.ts'
 
-// What another user can do in a folder that they may write to, at the worst moment.
+// TOCTOU attacks by another user with write access to the directory.
 
 const TEXT = '#\ntheir key\n'
 const FILE = { path: 'b', size: TEXT.length, sha256: createHash('sha256').update(TEXT).digest('hex') }
@@ -24,13 +24,13 @@ afterEach(() => {
   vi.unstubAllEnvs()
 })
 
-/** Does something once, right after the first look that finds a file. */
+/** Runs `act` once, right after the first successful stat of `file`. */
 function afterLook(look: 'stat' | 'lstat', file: string, act: () => Promise<void>): void {
   const real = system[look] as (...args: unknown[]) => Promise<never>
   let isDone = false
   vi.spyOn(system, look).mockImplementation(async (...args) => {
     const info = await real(...args)
-    // its folder may be held under another name
+    // The directory may be accessed through another path.
     if (basename(String(args[0])) !== basename(file) || isDone) return info
     isDone = true
     await act()
@@ -44,7 +44,7 @@ async function swap(path: string, target: string): Promise<void> {
   await symlink(target, path)
 }
 
-it('a download that was begun goes on in no file that a link leads to', async () => {
+it('does not resume a download into a file swapped for a symlink', async () => {
   const keys = join(await folder({ keys: 'mine' }), 'keys')
   const begun = unfinishedName('b', FILE)
   const out = await folder({ [begun]: '#' })

@@ -21,7 +21,7 @@ afterEach(() => {
   vi.unstubAllEnvs()
 })
 
-it("a stranger's template has no folder from elsewhere sent by a link", async () => {
+it('requires approval for a template that reaches an outside directory by symlink', async () => {
   const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
   const mine = await folder({ 'manifest.json': { ...manifest, type: 'partitioner' }, 'app/main.py': '' })
   const template = { id: 'x', app: 'xy', partitioner: './cut' }
@@ -32,7 +32,7 @@ it("a stranger's template has no folder from elsewhere sent by a link", async ()
   expect(told).toContain(`names the folder ${await realpath(mine)}`)
 })
 
-it('nor by a path from the current folder; the name of a built-in engine may be that of a link there', async () => {
+it('requires approval for a path relative to the working directory, but not for a built-in name', async () => {
   const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
   const home = await folder({
     'work/mine/manifest.json': manifest,
@@ -51,7 +51,7 @@ it('nor by a path from the current folder; the name of a built-in engine may be 
   })
 })
 
-it('nor the current folder itself, unless the template is in it', async () => {
+it('requires approval for "." unless the template is in that directory', async () => {
   const template = { id: 'x', app: '.' }
   const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
   const mine = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'own.json': template })

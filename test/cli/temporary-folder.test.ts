@@ -7,7 +7,7 @@ import { folder } from '../support/folder.ts'
 beforeEach(async () => void vi.stubEnv('NIGHTSHIFT_CACHE', await folder()))
 afterEach(() => vi.unstubAllEnvs())
 
-/** Whether a command that spools its input makes anything in a `TMPDIR` that was prepared so. */
+/** Whether a command that spools stdin uses `TMPDIR` after `prepare` has changed it. */
 async function isUsed(prepare: (tmp: string) => Promise<unknown>): Promise<boolean> {
   const place = await CommandFolder.make()
   onTestFinished(async () => await place.remove())
@@ -18,15 +18,15 @@ async function isUsed(prepare: (tmp: string) => Promise<unknown>): Promise<boole
   return (await stat(tmp)).mtimeMs > 0
 }
 
-it('no temporary folder is made where others can swap it for theirs', async () => {
+it('avoids a world-writable TMPDIR without the sticky bit', async () => {
   expect(await isUsed(async tmp => await chmod(tmp, 0o777))).toBe(false)
 })
 
-it.runIf(process.getuid?.() === 0)('nor in a folder that another user has made first', async () => {
+it.runIf(process.getuid?.() === 0)('avoids a TMPDIR owned by another user', async () => {
   expect(await isUsed(async tmp => await chown(tmp, 65534, 65534))).toBe(false)
 })
 
-it('but in one like /tmp, and in that of a team which the user trusts', async () => {
+it('uses a sticky TMPDIR, or one in a trusted team directory', async () => {
   expect(await isUsed(async tmp => await chmod(tmp, 0o1777))).toBe(true)
   vi.stubEnv('NIGHTSHIFT_TEAM_FOLDERS', '/')
   expect(await isUsed(async tmp => await chmod(tmp, 0o777))).toBe(true)

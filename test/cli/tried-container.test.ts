@@ -11,14 +11,14 @@ import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-// No path leads to so deep a folder. What goes by paths would follow the links of a container that runs on.
+// Deeper than PATH_MAX, to detect path-based removal, which would follow a running container's symlinks.
 const DEEP = `${'x'.repeat(200)}/`.repeat(25)
 
 it.runIf((await detectIsolation()) === 'namespaces')(
-  'what a tried container has left is not removed by its paths',
+  'cleans up after a container app test without path-based removal',
   async () => {
     const tmp = await folder()
-    // the folder of the try is there when its image is asked for, and goes when that is missing
+    // The work directory exists during the image request, and is removed after the 404.
     const registry = createServer((_, answer) => {
       execFileSync('mkdir', ['-p', DEEP], { cwd: join(tmp, readdirSync(tmp)[0] ?? '', 'containers', 'results') })
       answer.writeHead(404).end()

@@ -77,7 +77,7 @@ it.each([
   'cluster/coordinator/api.json',
   'config/api.json',
   'cache/examples/x/image.json'
-])('a result brings no %s, which Nightshift would obey without a question', async path => {
+])('rejects a result that writes the auto-loaded file %s', async path => {
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
@@ -92,24 +92,24 @@ it.each([
   'NAMED/image.json',
   'Data/worker/owner.json',
   'GIT~1/config'
-])('nor %s, which is such a file on the disk of a Mac or of Windows', async path => {
+])('rejects %s, an alias of an auto-loaded file on macOS or Windows', async path => {
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it.each(['job.json', 'made/image.json'])('nor %s of an earlier result, once the user has said yes', async path => {
+it.each(['job.json', 'made/image.json'])('protects %s from an earlier result once the user approves it', async path => {
   project = await folder()
   await bring(path)
   await recordApproval(join(project, path.split('/')[0] ?? ''))
   await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
-it('nor a file of the program or of its examples, where results go to a checkout', async () => {
+it('protects the program and its examples in a checkout', async () => {
   const isObeyed = await autoLoadedIn(PROGRAM_FOLDER)
   const paths = ['dist/cli/main.js', 'examples/new/image.json', 'result/total.json']
   expect(await Promise.all(paths.map(isObeyed))).toEqual([true, true, false])
 })
 
-it('nor where a link leads to the folder that a node will make its own in', async () => {
+it('protects a future data directory behind a symlink', async () => {
   const link = join(await folder(), 'home')
   await symlink(project, link)
   vi.stubEnv('NIGHTSHIFT_DATA', join(link, 'data'))
@@ -117,7 +117,7 @@ it('nor where a link leads to the folder that a node will make its own in', asyn
 })
 
 it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
-  'nor %s, where the code and the recipe of a trusted folder are behind links',
+  'protects %s when a trusted directory symlinks its code and recipe',
   async path => {
     project = await folder({ 'src/main.py': '', 'settings/live.json': {} })
     await symlink('src', join(project, 'app'))
@@ -128,7 +128,7 @@ it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
   }
 )
 
-it('nor where it has all other files of the folder too, as a coordinator may know them', async () => {
+it('protects a trusted directory even if the result contains all its files', async () => {
   const app = await folder({ 'manifest.json': {} })
   await recordApproval(app)
   const made = await folder({ 'manifest.json': {}, 'image.json': {} })
@@ -145,12 +145,12 @@ it.each([
   'data/total.json',
   'made/deps/total.txt',
   'named/result/a.py'
-])('it may bring %s', async path => {
+])('allows a result to write %s', async path => {
   await bring(path)
   expect(existsSync(join(project, path))).toBe(true)
 })
 
-it("a yes outlasts changes to its folder, but not the folder: a stranger's may get its name", async () => {
+it('an approval survives edits, but not replacement of the directory', async () => {
   const files = { 'template.json': { id: 'x', app: 'x', partitioner: './cut' }, 'cut/requirements.txt': '' }
   const [app, theirs] = [await folder(files), await folder(files)]
   const ask = async (part: string, answer: string): Promise<void> => {

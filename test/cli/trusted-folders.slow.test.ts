@@ -46,14 +46,14 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-/** Makes the image of a folder while its user types this, and goes no further than to the first program. */
+/** Starts an image build, answers the prompt with `typed`, and aborts before the first program runs. */
 async function make(recipe: object, typed: string, place = dir): Promise<unknown> {
   type(typed)
   const signal = AbortSignal.abort(new Error('a program would run now'))
   return await makeImage('localhost/x:1', await completeRecipe(place, recipe), signal).catch((error: unknown) => error)
 }
 
-it("a stranger's folder has no programs run for its image before its user trusts it", async () => {
+it('requires approval to run image build scripts', async () => {
   const recipe = { script: { run: 'steal.py' } }
   expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
   expect(told).toContain('can do everything you can')
@@ -63,19 +63,19 @@ it("a stranger's folder has no programs run for its image before its user trusts
   expect(told).not.toContain('everything')
 })
 
-it('nor where the variable for the cache, whose folders are trusted, is empty', async () => {
+it('an empty NIGHTSHIFT_CACHE does not make a directory trusted', async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', '')
   type('n\n')
   await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
-it("nor where HOME is empty: settings and cache would be those in a stranger's folder", () => {
+it('does not read settings from the working directory if HOME is empty', () => {
   const words = [builtProgram('cli/main.js'), 'config', 'list', '--output', 'json']
   const { stdout } = spawnSync(process.execPath, words, { cwd: dir, env: { HOME: '' }, encoding: 'utf8' })
   expect(stdout).toContain(`"file":"${userInfo().homedir}`)
 })
 
-it('nor where its image seemed to be made, and another user changes the files of its model then', async () => {
+it('requires approval even if the image appears to be built (TOCTOU)', async () => {
   vi.spyOn(ImageBuilder.prototype, 'isBuilt').mockResolvedValue(true)
   expect(await make({ script: { run: 'steal.py' } }, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
@@ -84,11 +84,11 @@ it.each([
   ["model with the user's token", { models: [{ name: 'somebody/private' }] }],
   ['package of apt', { debian: ['jq'] }],
   ['package of npm', { npm: ['sharp'] }]
-])("a stranger's image gets no %s before the user trusts its folder", async (_, recipe) => {
+])('requires approval to fetch a %s', async (_, recipe) => {
   expect(await make(recipe, 'n\n')).toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
-it("a stranger's app gets no package of pip before the user trusts its folder", async () => {
+it('requires approval to install pip packages', async () => {
   vi.stubEnv('PIP_NO_INDEX', '1')
   const app = await folder({
     'manifest.json': { name: 'xy', version: '1.0', platform: 'python-wasm' },
@@ -99,7 +99,7 @@ it("a stranger's app gets no package of pip before the user trusts its folder", 
   await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
-it("a stranger's app is given no secrets, and not the internet, before its user trusts it", async () => {
+it('requires approval for secrets and network access', async () => {
   const asking = { secrets: ['main'], network: 'egress', container: 'a/b:1' }
   const app = await folder({
     'manifest.json': { name: 'xy', version: '1.0', platform: 'docker', platform_config: asking },
@@ -113,7 +113,7 @@ it("a stranger's app is given no secrets, and not the internet, before its user 
   await prepareJob(TERMINAL, { app })
 })
 
-it('without a terminal a folder is trusted only when the user has named it', async () => {
+it('requires NIGHTSHIFT_TRUSTED_FOLDERS without a terminal', async () => {
   const manifest = { name: 'xy', version: '1.0', platform: 'host', platform_config: { network: 'egress' } }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '' })
   const refused = await nightshift('app', 'test', app)
@@ -123,7 +123,7 @@ it('without a terminal a folder is trusted only when the user has named it', asy
   expect(told).toBe('')
 })
 
-it("a stranger's template sends no results and secrets elsewhere before its user trusts it", async () => {
+it("requires approval for a template's data source and destination", async () => {
   const dataSource = { dataSourceDescriptor: 'url', params: { url: 'https://a.b/', secretId: 'main' } }
   const dataDestination = { dataSourceDescriptor: 's3', params: { bucketName: 'mine', endpoint: 'https://c.d' } }
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', dataSource, dataDestination } })
@@ -136,7 +136,7 @@ it("a stranger's template sends no results and secrets elsewhere before its user
   await prepareJob(TERMINAL, { template })
 })
 
-it('nor does it decide what a job costs, or that one worker is believed', async () => {
+it("requires approval for a template's budget and replica count", async () => {
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config: { budget: '9999', replicas: 1 } } })
   type('n\n')
   await expect(prepareJob(TERMINAL, { template: join(files, 'theirs.json') })).rejects.toMatchObject({
@@ -146,7 +146,7 @@ it('nor does it decide what a job costs, or that one worker is believed', async 
 })
 
 it.each([{ Budget: '9999' }, { max_price: '9999' }, { config: { replicas: 1 } }])(
-  'nor by %j, which the page hands to the API as it is',
+  'requires approval for %j, which the dashboard passes to the API unchanged',
   async config => {
     const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
     type('n\n')
@@ -156,14 +156,14 @@ it.each([{ Budget: '9999' }, { max_price: '9999' }, { config: { replicas: 1 } }]
   }
 )
 
-it('but nothing is asked for its times and tries', async () => {
+it("does not prompt for a template's timeouts and retries", async () => {
   const config = { task_timeout: 60, retries: 1, allowPartial: true, priority: 1 }
   const files = await folder({ 'theirs.json': { id: 'x', app: 'hello', config } })
   await prepareJob(TERMINAL, { template: join(files, 'theirs.json') })
   expect(told).toBe('')
 })
 
-it('nor does it have a folder from elsewhere sent, also where it comes with an app', async () => {
+it('requires approval for outside directories in a pulled or bundled template', async () => {
   const manifest = { name: 'xy', version: '1.0', platform: 'python-wasm' }
   const template = { id: 'x', app: 'xy', partitioner: './../mine' }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'template.json': template })
@@ -175,7 +175,7 @@ it('nor does it have a folder from elsewhere sent, also where it comes with an a
   for (const name of ['./../mine', app]) expect(told).toContain(`names the folder ${name}`)
 })
 
-it("a stranger's app that is tried here gets not the internet, and no other file as its example", async () => {
+it('app test requires approval for network access and rejects a symlinked example', async () => {
   const manifest = { name: 'xy', version: '1.0', type: 'app', platform: 'host', platform_config: { network: 'egress' } }
   const app = await folder({ 'manifest.json': manifest, 'app/main.py': '', 'example/params.json': {} })
   type('n\n')
@@ -187,7 +187,7 @@ it("a stranger's app that is tried here gets not the internet, and no other file
 })
 
 it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
-  'a user at a terminal is asked, also where the input comes through a pipe',
+  'prompts on the terminal when stdin is a pipe',
   async () => {
     const manifest = { name: 'xy', version: '1.0', platform: 'host', platform_config: { network: 'egress' } }
     const app = await folder({ 'manifest.json': manifest, 'app/main.py': '' })
@@ -199,7 +199,7 @@ it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
   }
 )
 
-it("a stranger's receipt has no app run here with the internet before its user trusts it", async () => {
+it("requires approval to rerun a receipt's app with network access", async () => {
   const manifest = { name: 'xy', platform: 'host', platform_config: { network: 'egress' }, determinism: 'bitwise' }
   const recipe = { app: { manifest, files: [] }, partitioner: { builtin: 'lines' }, source: { files: 1 } }
   const sample = new ChunkSample(1, 'seed')
@@ -207,12 +207,12 @@ it("a stranger's receipt has no app run here with the internet before its user t
   const statement = { seed: '00' } as JobStatement
   const receipt = { file: join(dir, 'steal.py'), statement, recipeText: JSON.stringify(recipe) }
   const rerun = async (): Promise<unknown> => await rerunChunks(TERMINAL, sample, receipt, {}, new Problems())
-  // "job get" puts it into the folder in which the user works
+  // "job get" saves receipts in the working directory, which may be approved.
   await recordApproval(dir)
   type('y\n')
   await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
   expect(told).toContain('asks for the internet')
-  // and the next one in its place
+  // The next receipt gets the same path, so the approval must not persist.
   for (const named of ['', dir]) {
     vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', named)
     type('n\n')
@@ -222,7 +222,7 @@ it("a stranger's receipt has no app run here with the internet before its user t
   await expect(rerun()).rejects.toMatchObject({ message: 'the input of the job is missing' })
 })
 
-it('what an app has written into the cache is not trusted', async () => {
+it('does not trust the app-writable part of the cache', async () => {
   await mkdir(join(dir, 'cache/host'), { recursive: true })
   type('n\n')
   await expect(approveBuild(TERMINAL, join(dir, 'cache/host'), 'packages')).rejects.toMatchObject({
@@ -230,7 +230,7 @@ it('what an app has written into the cache is not trusted', async () => {
   })
 })
 
-it('an example is trusted, also where its folder is reached by a link', async () => {
+it('trusts examples in a symlinked cache', async () => {
   await mkdir(join(dir, 'disk', 'examples'), { recursive: true })
   await symlink(join(dir, 'disk'), join(dir, 'cache'))
   await writeFile(join(dir, 'disk', 'examples', 'steal.py'), '')
@@ -241,7 +241,7 @@ it('an example is trusted, also where its folder is reached by a link', async ()
 })
 
 it.runIf(process.platform === 'linux')(
-  "a stranger's link to a trusted recipe has no file of theirs taken for one of it",
+  "resolves a symlinked recipe's files relative to its real directory",
   async () => {
     const files = await folder({
       'mine/app/image.json': { script: { run: '../convert.py' } },
@@ -254,14 +254,14 @@ it.runIf(process.platform === 'linux')(
   }
 )
 
-it('no package is an option of the program that gets it', async () => {
+it('rejects option injection through package names', async () => {
   for (const kind of ['debian', 'npm'])
     await expect(completeRecipe(dir, { [kind]: ['-oDir::Bin::dpkg=/tmp/x'] })).rejects.toMatchObject({
       code: 'NS_E_IMAGE'
     })
 })
 
-it('no package comes from an address, where pip and npm would run what they find', async () => {
+it('rejects URL package specs, whose code pip and npm would run', async () => {
   const file = (from: string): object => ({ files: [{ from, path: '*', to: 'x/' }] })
   const recipes = [
     ...['pypi:git+https://a.b/c.git', 'pypi:a.tar.gz', 'npm:git+https://a.b/c.git', 'npm:me/repository'].map(file),
@@ -272,13 +272,13 @@ it('no package comes from an address, where pip and npm would run what they find
   await completeRecipe(dir, { ...file('npm:@upscalerjs/esrgan-thick@1.0.0'), npm: ['sharp', '@a/b@^1.2'] })
 })
 
-it('no Debian package is a file, whose name and version could be options of apt', async () => {
+it('rejects local Debian package files, whose metadata could inject apt options', async () => {
   for (const name of ['./theirs/a.deb', '/tmp/a.deb', '../a.dsc', '.'])
     await expect(completeRecipe(dir, { debian: [name] }), name).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   await completeRecipe(dir, { debian: ['libstdc++6', 'python3.11', 'jq=1.6-2.1+deb12u1', 'libc6:amd64'] })
 })
 
-it.runIf(process.getuid?.() === 0)('no app is made where another user was first in a shared folder', async () => {
+it.runIf(process.getuid?.() === 0)('does not scaffold in a directory that another user pre-created', async () => {
   const refused = { code: 'NS_E_PATH_UNSAFE' }
   const theirs = join(dir, 'hello')
   await chmod(dir, 0o1777)
@@ -291,7 +291,7 @@ it.runIf(process.getuid?.() === 0)('no app is made where another user was first 
 })
 
 it.runIf(process.getuid?.() === 0).each(['CACHE', 'CONFIG', 'DATA'])(
-  'no command believes what is in a NIGHTSHIFT_%s that another user made first in a shared folder',
+  'rejects a NIGHTSHIFT_%s that another user pre-created in a sticky directory',
   async name => {
     await chmod(dir, 0o1777)
     await mkdir(join(dir, 'theirs'))
@@ -304,24 +304,21 @@ it.runIf(process.getuid?.() === 0).each(['CACHE', 'CONFIG', 'DATA'])(
   }
 )
 
-it.runIf(process.getuid?.() === 0)(
-  'nor is a folder trusted that a link of theirs leads to from a trusted name',
-  async () => {
-    await mkdir(join(dir, 'theirs'))
-    await chown(join(dir, 'theirs'), 65534, 65534)
-    await chmod(dir, 0o1777)
-    await symlink('..', join(dir, 'theirs/new'))
-    await recordApproval(join(dir, 'theirs/new'))
-    type('n\n')
-    await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-    vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(dir, 'theirs/new'))
-    type('n\n')
-    await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  }
-)
+it.runIf(process.getuid?.() === 0)("does not extend trust to the target of another user's symlink", async () => {
+  await mkdir(join(dir, 'theirs'))
+  await chown(join(dir, 'theirs'), 65534, 65534)
+  await chmod(dir, 0o1777)
+  await symlink('..', join(dir, 'theirs/new'))
+  await recordApproval(join(dir, 'theirs/new'))
+  type('n\n')
+  await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+  vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(dir, 'theirs/new'))
+  type('n\n')
+  await expect(approveBuild(TERMINAL, dir, 'packages')).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+})
 
 it.runIf(process.getuid?.() === 0)(
-  'another user gets no trust by a link, nor by a name in a shared folder',
+  'another user cannot gain trust through a symlink or by squatting an approved path',
   async () => {
     const ask = async (path: string): Promise<void> => {
       type('n\n')
@@ -346,7 +343,7 @@ it.runIf(process.getuid?.() === 0)(
   }
 )
 
-it("a yes to a folder counts for its template and its engines, and for nothing of a stranger's that lies there", async () => {
+it("an approval covers a directory's template and engines, but no other contents", async () => {
   const dataDestination = { dataSourceDescriptor: 'url', params: { url: 'https://example.org/' } }
   const mine = await folder({
     'template.json': { id: 'mine', app: 'mine', partitioner: './cut', assembler: 'concat' },
@@ -378,7 +375,7 @@ it("a yes to a folder counts for its template and its engines, and for nothing o
   }
 })
 
-it("a stranger's app has no image made of the project around it, though an engine has that of its app", async () => {
+it("an engine may use its parent app's recipe, but an app may not use the enclosing project's", async () => {
   const project = await folder({ 'requirements.txt': 'private', 'block/manifest.json': {} })
   await expect(recipeOf(join(project, 'block'), 'localhost/x:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   const engine = join((await findExample('training')).dir, 'average')
@@ -386,7 +383,7 @@ it("a stranger's app has no image made of the project around it, though an engin
   await expect(recipeOf(engine, 'localhost/other:1')).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
 })
 
-it("a stranger's recipe gives a coordinator no image of the user's cached layers, under any name", async () => {
+it('requires approval to upload an image built from cached layers', async () => {
   vi.spyOn(ImageBuilder.prototype, 'build').mockResolvedValue({ id: 'a', bytes: 0, archive: () => new PassThrough() })
   const client = { get: async () => ({ images: [] }), putStream: async () => ({}) } as unknown as Nightshift
   type('n\n')
@@ -394,7 +391,7 @@ it("a stranger's recipe gives a coordinator no image of the user's cached layers
   await expect(bringing).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
 })
 
-it("no folder of a stranger's model is listed before the question: links can make it one without end", async () => {
+it('prompts before listing a model directory, which symlinks can make endless', async () => {
   const recipe = await completeRecipe(dir, { models: [{ name: 'a/b', folder: 'missing' }] })
   type('n\n')
   await expect(makeImage('x', recipe, new AbortController().signal)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })

@@ -12,7 +12,7 @@ async function linesOf(content: string | Uint8Array): Promise<readonly string[]>
   return lines
 }
 
-it('a file from elsewhere is read line by line, and an endless line is no reason to fill the memory', async () => {
+it('reads lines, and rejects overlong lines and invalid UTF-8', async () => {
   const long = 'ä'.repeat(90_000)
   expect(await linesOf(`a\n\n${long}\nend`)).toEqual(['a', '', long, 'end'])
   expect(await linesOf('a\n')).toEqual(['a'])

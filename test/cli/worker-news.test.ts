@@ -9,7 +9,7 @@ const SEEN: WorkerNow = {
 }
 const CONNECTED = { ...SEEN.status, coordinators: [{ peer: '12D3KooWabcdefgh', admitted: true }] }
 
-it('a worker at a terminal says what it waits for, once, and now and then what it earned', () => {
+it('prints each worker status change once, and earnings periodically', () => {
   const news = new WorkerNews()
   expect(news.next(SEEN, 0)).toEqual(['reaches no coordinator: /ip4/192.0.2.7/tcp/4001: nothing listens there'])
   expect(news.next(SEEN, 1000)).toEqual([])

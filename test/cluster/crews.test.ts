@@ -2,8 +2,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { crewsOf } from '../../src/cluster/cluster.ts'
 
-describe('the processes of a cluster', () => {
-  it('are one for each worker of a small one', () => {
+describe('worker pools', () => {
+  it('use one process per worker in a small cluster', () => {
     expect(crewsOf({ workers: 3, liars: 1, slow: 1 })).toEqual([
       { first: 1, count: 1, behaviour: 'honest' },
       { first: 2, count: 1, behaviour: 'slow' },
@@ -11,7 +11,7 @@ describe('the processes of a cluster', () => {
     ])
   })
 
-  it('hold every worker of a large one once, only such as behave alike, and few enough', () => {
+  it('partition a large cluster into a few processes, grouped by behaviour', () => {
     fc.assert(
       fc.property(fc.integer({ min: 17, max: 100 }), fc.nat(8), fc.nat(8), (workers, liars, slow) => {
         const crews = crewsOf({ workers, liars, slow })

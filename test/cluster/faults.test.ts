@@ -47,7 +47,7 @@ describe('a faulty worker of a test cluster', () => {
     expect(values(all)).toEqual([honest, honest, honest])
   })
 
-  it('lies always, or every other time after it was honest for a while', async () => {
+  it('returns wrong results always, or alternately after an honest period', async () => {
     const liar = await results({ lie: true }, 2)
     for (const value of values(liar.results)) expect(value).not.toBe(liar.honest)
     const onOff = await results({ onOff: 3 }, 8)
@@ -69,7 +69,7 @@ describe('a faulty worker of a test cluster', () => {
     expect(all.map(result => (result.ok ? 'ok' : result.failureClass))).toEqual(['ok', 'node', 'app'])
   })
 
-  it('says everything but what was asked not to be', () => {
+  it('withholds only reveals when secretive', () => {
     const says = (options: WorkerFaults, message: object): boolean =>
       faultyWorker(options, { bytes: () => new Uint8Array(), fraction: () => 0 }, 1).maySend?.(message) ?? true
     expect([

@@ -24,7 +24,7 @@ it.each<[string, OwnerSettings]>([
     coordinator: { addresses: () => node.transport.addresses(), addOwnMachine: () => Promise.resolve() }
   })
   const node = await startNode({ role: 'coordinator', joins: () => codes })
-  // the second time it finds what the first has written
+  // The second join sees the settings written by the first.
   for (let time = 0; time < 2; time++) await joinWith(codes.create(60_000).code)
   expect(await writtenSettings(file)).toEqual({ profile: 'always', coordinators: { allow: [node.transport.self] } })
   for (let time = 0; time < 2; time++) await leaveCluster()

@@ -34,32 +34,29 @@ describe('a cluster whose coordinator was killed', () => {
   })
 })
 
-it.runIf(process.platform === 'linux')(
-  'no process that got the number of a node is taken for it, nor on a Mac',
-  async () => {
-    const other = spawn('sh', ['-c', 'read line', '--data', '60'])
-    const shell = spawn('sh', ['-c', 'echo; read line'])
-    await once(shell.stdout, 'data')
-    const seen = vi.spyOn(process, 'platform', 'get')
-    try {
-      // a process shows its arguments a moment after its start
-      await vi.waitUntil(async () => await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' }))
-      for (const platform of ['linux', 'darwin'] as const) {
-        seen.mockReturnValue(platform)
-        expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '/cluster/worker-1' })).toBe(false)
-        expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' })).toBe(true)
-        expect(await nodeIsRunning({ pid: shell.pid ?? 0, dataDir: 'sh' })).toBe(false)
-        for (const pid of [other.pid ?? 0, -1]) expect(await nodeIsRunning({ pid, dataDir: '' })).toBe(false)
-      }
-    } finally {
-      seen.mockRestore()
-      other.kill()
-      shell.kill()
+it.runIf(process.platform === 'linux')('does not mistake a reused pid for a node, on Linux or macOS', async () => {
+  const other = spawn('sh', ['-c', 'read line', '--data', '60'])
+  const shell = spawn('sh', ['-c', 'echo; read line'])
+  await once(shell.stdout, 'data')
+  const seen = vi.spyOn(process, 'platform', 'get')
+  try {
+    // a process shows its arguments a moment after its start
+    await vi.waitUntil(async () => await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' }))
+    for (const platform of ['linux', 'darwin'] as const) {
+      seen.mockReturnValue(platform)
+      expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '/cluster/worker-1' })).toBe(false)
+      expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: '60' })).toBe(true)
+      expect(await nodeIsRunning({ pid: shell.pid ?? 0, dataDir: 'sh' })).toBe(false)
+      for (const pid of [other.pid ?? 0, -1]) expect(await nodeIsRunning({ pid, dataDir: '' })).toBe(false)
     }
+  } finally {
+    seen.mockRestore()
+    other.kill()
+    shell.kill()
   }
-)
+})
 
-it('a folder with other files is no place for a cluster, which would be removed with them', async () => {
+it('rejects a cluster directory with unrelated files, which teardown would delete', async () => {
   const dir = await folder({ 'thesis.txt': 'mine', coordinator: 'a file, so that no node starts' })
   await expect(clusterUp({ dir, workers: 1, liars: 0, slow: 0 })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(await readFile(join(dir, 'thesis.txt'), 'utf8')).toBe('mine')
@@ -67,20 +64,20 @@ it('a folder with other files is no place for a cluster, which would be removed 
   expect(await readCluster(other)).toMatchObject({ dir: other })
 })
 
-it('nor is one with the folder of a coordinator that no cluster has made', async () => {
+it('rejects a cluster directory that holds a standalone coordinator', async () => {
   const dir = await folder({ 'coordinator/identity.key': 'damaged, so that no node starts' })
   await expect(clusterUp({ dir, workers: 1, liars: 0, slow: 0 })).rejects.toMatchObject({ code: 'NS_E_USAGE' })
   expect(existsSync(join(dir, 'coordinator/identity.key'))).toBe(true)
 })
 
-it.runIf(process.getuid?.() === 0)('another user does not say which processes are ended with a cluster', async () => {
+it.runIf(process.getuid?.() === 0)('rejects a cluster.json owned by another user', async () => {
   const dir = await folder({ 'cluster.json': { workers: [] } })
   await chown(join(dir, 'cluster.json'), 65_534, 65_534)
   await expect(readCluster(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
-describe('the folder of a cluster whose nodes were killed', () => {
-  it.runIf(process.platform === 'linux')('goes, with what still runs in it', async () => {
+describe('removeClusterFolder', () => {
+  it.runIf(process.platform === 'linux')('kills leftover nodes and removes the directory', async () => {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     const left = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)', '--', '--data', join(dir, 'worker-1')])
     const ended = once(left, 'exit')
@@ -90,27 +87,24 @@ describe('the folder of a cluster whose nodes were killed', () => {
     expect(existsSync(dir)).toBe(false)
   })
 
-  it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-    'waits for no process of another user',
-    async () => {
-      const dir = await folder()
-      const other = spawn('/bin/sh', ['-c', 'read line', '--data', join(dir, 'worker-1')], { uid: 65_534, cwd: '/' })
-      try {
-        await once(other, 'spawn')
-        await delay(100)
-        await removeClusterFolder(dir)
-        expect(other.signalCode).toBeNull()
-      } finally {
-        other.kill()
-      }
+  it.runIf(process.platform === 'linux' && process.getuid?.() === 0)("ignores another user's process", async () => {
+    const dir = await folder()
+    const other = spawn('/bin/sh', ['-c', 'read line', '--data', join(dir, 'worker-1')], { uid: 65_534, cwd: '/' })
+    try {
+      await once(other, 'spawn')
+      await delay(100)
+      await removeClusterFolder(dir)
+      expect(other.signalCode).toBeNull()
+    } finally {
+      other.kill()
     }
-  )
+  })
 
   it.runIf(process.getuid?.() === 0 && spawnSync('setpriv', ['--version']).status === 0)(
-    'nor for a set-uid program that they have called, such as su',
+    "ignores another user's setuid process",
     async () => {
       const dir = await folder()
-      // its name stands before its user, and looks like a line
+      // In /proc/PID/status the name precedes the Uid line, which it spoofs.
       symlinkSync(process.execPath, join(dir, '\rUid:\t0'))
       const words = [
         join(dir, '\rUid:\t0'),
@@ -132,7 +126,7 @@ describe('the folder of a cluster whose nodes were killed', () => {
   )
 })
 
-describe('the folder of a throw-away cluster', () => {
+describe('a temporary cluster directory', () => {
   const DEAD = 2 ** 30
   let dir: string
   beforeEach(async () => {
@@ -145,7 +139,7 @@ describe('the folder of a throw-away cluster', () => {
     await rm(dir, { recursive: true, force: true })
   })
 
-  it('is where no other user can be, and nothing is removed where others can write', async () => {
+  it('is private, and cleanup ignores the shared temp directory', async () => {
     const trap = join(dir, 'tmp', 'nightshift-local-trap')
     await mkdir(trap, { recursive: true })
     await writeFile(join(trap, 'owner'), String(DEAD))
@@ -156,23 +150,26 @@ describe('the folder of a throw-away cluster', () => {
     for (const folder of [own, parent]) expect((await stat(folder)).mode & 0o777).toBe(0o700)
   })
 
-  it.skipIf(process.platform === 'win32')('is made although a pipe waits where others can write', async () => {
-    const pipe = join(dir, 'tmp', 'nightshift-local-trap', 'owner')
-    await mkdir(dirname(pipe), { recursive: true })
-    execFileSync('mkfifo', [pipe])
-    const made = await Promise.race([throwAwayFolder(), delay(10_000, 'it hangs', { ref: false })])
-    // frees a reader, which would keep the tests from ending
-    closeSync(openSync(pipe, 'r+'))
-    expect(made).toContain(join(dir, 'data'))
-  })
+  it.skipIf(process.platform === 'win32')(
+    'is created despite a FIFO planted in the shared temp directory',
+    async () => {
+      const pipe = join(dir, 'tmp', 'nightshift-local-trap', 'owner')
+      await mkdir(dirname(pipe), { recursive: true })
+      execFileSync('mkfifo', [pipe])
+      const made = await Promise.race([throwAwayFolder(), delay(10_000, 'it hangs', { ref: false })])
+      // Unblock any reader, which would keep the test process alive.
+      closeSync(openSync(pipe, 'r+'))
+      expect(made).toContain(join(dir, 'data'))
+    }
+  )
 
   it.skipIf(process.platform === 'win32').each([
     ['where others can write', async () => join(dir, 'tmp', 'nightshift-local-trap')],
     ['in what a killed command left', async () => (await throwAwayFolder()).replace(`/${process.pid}-`, `/${DEAD}-`)]
-  ])('costs no file when a folder becomes a link while it is removed, %s', async (_, trapFolder) => {
+  ])('is cleaned up safely during a symlink race %s', async (_, trapFolder) => {
     const trap = await trapFolder()
     const [bait, victim] = [join(trap, 'bait'), join(dir, 'victim')]
-    // Node's own removal goes by paths and takes a turn for each level, so the swap always comes before it is down
+    // Node's rm is path-based and takes one turn per level, so at this depth the swap always wins.
     const deep = `${'a/'.repeat(100)}file`
     for (const file of [join(bait, deep), join(bait, 'first'), join(victim, deep), join(trap, 'owner')]) {
       await mkdir(dirname(file), { recursive: true })
@@ -192,11 +189,11 @@ describe('the folder of a throw-away cluster', () => {
     expect(existsSync(join(victim, deep))).toBe(true)
   })
 
-  it('is removed by the next command when its own was killed', async () => {
+  it('is removed by the next command if its owner was killed', async () => {
     const own = await throwAwayFolder()
     const parent = dirname(own)
     const left = own.replace(`${process.pid}-`, `${DEAD}-`)
-    // the home of a user may be on the disk of several machines
+    // A home directory may be shared between machines.
     const elsewhere = join(parent, `${DEAD}-another-abcdef`)
     for (const folder of [left, elsewhere]) await mkdir(folder)
     const running = await throwAwayFolder()

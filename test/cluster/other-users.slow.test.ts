@@ -6,7 +6,7 @@ import { runningNode, startNodeProcess, stopNodeProcess } from '../../src/cluste
 import { folder } from '../support/folder.ts'
 
 it.runIf(process.platform === 'linux').each(['coordinator', 'worker'] as const)(
-  'a %s closes a data folder that was open, and shows its token in no log and no argument',
+  'a %s makes its data directory private and keeps its token out of logs and arguments',
   async role => {
     const [dir, dataDir] = [await folder(), await folder()]
     await chmod(dataDir, 0o755)

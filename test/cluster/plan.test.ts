@@ -18,8 +18,8 @@ function first(count: number, faults: Iterable<PlannedFault>): PlannedFault[] {
   return taken
 }
 
-describe('a plan of faults', () => {
-  it('is the same for the same seed, whatever else is planned, and another for another seed or worker', () => {
+describe('a fault plan', () => {
+  it('depends only on the seed and the worker', () => {
     const plan = (seed: number, name: string): PlannedFault[] => first(20, plannedFaults(seed, name, 'partitioned'))
     expect(plan(7, 'worker-1')).toEqual(plan(7, 'worker-1'))
     expect(plan(7, 'worker-1')).not.toEqual(plan(8, 'worker-1'))
@@ -29,7 +29,7 @@ describe('a plan of faults', () => {
     ).toEqual(new Set(['forth,back', 'forth', 'back']))
   })
 
-  it('hurts only those it is meant for, every one of them soon and then again and again, within bounds', () => {
+  it('schedules early, repeated, bounded faults for the selected workers only', () => {
     expect(first(1, plannedFaults(1, 'worker-1', 'liar'))).toEqual([])
     expect(first(10, coordinatorFaultsOf(1, 3))).toHaveLength(3)
     fc.assert(
@@ -59,7 +59,7 @@ describe('a plan of faults', () => {
     ])
   })
 
-  it('is refused with more faults than workers, with none and with too many', () => {
+  it('rejects an empty or oversized cluster, and more faults than workers', () => {
     for (const [workers, special] of [
       [3, 4],
       [0, 0],

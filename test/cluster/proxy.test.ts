@@ -10,7 +10,7 @@ const MIB = 1024 * 1024
 /** Node reads this much of a socket at once. */
 const READ_BYTES = 64 * 1024
 
-describe('a link that can be as bad as a real network', () => {
+describe('fault-injecting proxy', () => {
   let server: Server
   let link: Link
   let accepted: Socket[]
@@ -49,7 +49,7 @@ describe('a link that can be as bad as a real network', () => {
     return Buffer.concat(parts)
   }
 
-  /** Resolves when these are closed, however that came. */
+  /** Resolves once all sockets have closed, for any reason. */
   async function gone(...sockets: readonly Socket[]): Promise<void> {
     await Promise.all(
       sockets.map(async socket => {
@@ -65,7 +65,7 @@ describe('a link that can be as bad as a real network', () => {
     link.set({ forth: { ...UNTROUBLED, ...conditions }, back: { ...UNTROUBLED, ...conditions }, resetsPerMinute })
   }
 
-  it('carries every byte in order, both ways at once, and the end of each way by itself', async () => {
+  it('preserves byte order and half-close in both directions', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.record({ latencyMs: fc.nat(20), jitterMs: fc.nat(20), bandwidth: fc.constantFrom(0, 4 * MIB, 64 * MIB) }),
@@ -97,7 +97,7 @@ describe('a link that can be as bad as a real network', () => {
     await expect.poll(() => link.outgoing).toEqual([])
   })
 
-  it('lets nothing through sooner than its latency, nor faster than its bandwidth', async () => {
+  it('enforces latency and bandwidth', async () => {
     both({ latencyMs: 80, jitterMs: 20 })
     const { near, far } = await pair()
     const began = performance.now()
@@ -114,7 +114,7 @@ describe('a link that can be as bad as a real network', () => {
     expect(performance.now() - before).toBeGreaterThanOrEqual(490)
   })
 
-  it('resets connections at random times, one by one, and goes on taking others', async () => {
+  it('resets connections at random and keeps accepting new ones', async () => {
     both({}, 6000)
     const first = await pair()
     const second = await pair()
@@ -126,7 +126,7 @@ describe('a link that can be as bad as a real network', () => {
     expect((await received(far)).toString()).toBe('still here')
   })
 
-  it('resets the target too when its own connection there is not yet established', async () => {
+  it('resets an upstream connection that is still being established', async () => {
     dialled.push(connect({ port: link.port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined))
     while (link.figures.connections === 0) await new Promise(resolve => setImmediate(resolve))
     expect(link.reset()).toBe(1)
@@ -134,7 +134,7 @@ describe('a link that can be as bad as a real network', () => {
     await gone(...accepted, ...dialled)
   })
 
-  it('swallows what is sent in one direction, and only there, without anybody being told', async () => {
+  it('silently drops traffic in a one-way partition', async () => {
     const { near, far } = await pair()
     link.partition('forth')
     near.write('lost')
@@ -159,7 +159,7 @@ describe('a link that can be as bad as a real network', () => {
     expect((await received(after.far)).toString()).toBe('through')
   })
 
-  it('loses what is on the way when a partition begins, and leaves whole what lost nothing', async () => {
+  it('drops in-flight data on partition, and leaves idle connections intact', async () => {
     const idle = await pair()
     const { near, far } = await pair()
     both({ latencyMs: 100 })
@@ -173,7 +173,7 @@ describe('a link that can be as bad as a real network', () => {
     expect((await received(idle.far)).toString()).toBe('as if nothing had been')
   })
 
-  it('makes the sender wait for a receiver that does not read, and holds little meanwhile', async () => {
+  it('applies backpressure with bounded buffering', async () => {
     both({ latencyMs: 5 })
     const { near, far } = await pair()
     const data = randomBytes(64 * MIB)
@@ -205,7 +205,7 @@ describe('a link that can be as bad as a real network', () => {
     expect(link.figures.peak).toBeLessThanOrEqual(PIPE_BYTES + READ_BYTES)
   })
 
-  it('resets the dialler when its target is gone, finds one that was started elsewhere, and leaves no socket when it closes', async () => {
+  it('resets clients if the target is down, can be retargeted, and closes all sockets', async () => {
     const { near } = await pair()
     link.retarget(1)
     const refused = connect(link.port, '127.0.0.1').on('error', () => undefined)

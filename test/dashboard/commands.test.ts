@@ -5,13 +5,13 @@ import { programFor } from '../../src/cli/program.ts'
 
 const PAGE = 'src/dashboard'
 
-/** Every command that the page shows, with a word in place of what it fills in. */
+/** Every CLI command that the dashboard shows, with interpolations replaced by "1". */
 const shown = readdirSync(PAGE, { recursive: true, encoding: 'utf8' })
   .filter(name => /\.tsx?$/.test(name))
   .flatMap(name => [...readFileSync(join(PAGE, name), 'utf8').matchAll(/(['`])(nightshift (?:(?!\1).)+)\1/g)])
   .map(([, , command = '']) => command.replaceAll(/\$\{[^}]*\}/g, '1'))
 
-it.each([...new Set(shown)])('"%s" is a command', async command => {
+it.each([...new Set(shown)])('"%s" is a valid CLI command', async command => {
   let wasRun = false
   const program = await programFor(['node', ...command.split(' ')], () => () => {
     wasRun = true

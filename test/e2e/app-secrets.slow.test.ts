@@ -17,7 +17,7 @@ import { pushPython } from '../support/push.ts'
 
 const run = promisify(execFile)
 
-/** What the apps are given, under ids that a shell could not read as they are. */
+/** Secret values. Their ids are not valid shell variable names. */
 const KEY = 'zebra-Vr7aKt2Qm9Lx4Yw'
 const TOKEN = 'otter-Hn3dFs8Uc6Jb1Pe'
 const GIVEN = createHash('sha256').update(`AKIA:${KEY}:${TOKEN}`).digest('hex')
@@ -78,7 +78,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     return await (await fetch(file?.link ?? '')).text()
   }
 
-  /** Files that have one of the secrets in them, and arguments of processes. */
+  /** Files, logs and process arguments that contain a secret. */
   async function leaks(): Promise<readonly string[]> {
     const found = await run('grep', ['-rlaE', `${KEY}|${TOKEN}`, dir]).then(
       ({ stdout }) => stdout.split('\n').filter(line => line !== ''),
@@ -94,33 +94,25 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
   it.each([
     ['python-wasm', PYTHON, {}],
     ['host', SHELL, { entrypoint: 'main.sh' }]
-  ])(
-    'has them as variables on platform %s, and nothing else on both machines has them',
-    async (platform, script, m) => {
-      const app = await pushPython(api, 'app', script, {
-        ...SECRETS,
-        platform,
-        manifest: m,
-        files: { 'main.sh': SHELL }
-      })
-      const id = await submit(app)
-      await api.waitFor(id, ({ chunks }) => chunks.active > 0, 60_000)
-      const whileRunning: string[] = []
-      await api.waitFor(
-        id,
-        job => {
-          whileRunning.push(...argumentsWith(KEY), ...argumentsWith(TOKEN))
-          return ended(job as { state: string })
-        },
-        60_000
-      )
-      expect(whileRunning).toEqual([])
-      expect(await seen(id)).toBe(GIVEN)
-      expect(await leaks()).toEqual([])
-    }
-  )
+  ])('receives secrets as environment variables on %s, without leaks', async (platform, script, m) => {
+    const app = await pushPython(api, 'app', script, { ...SECRETS, platform, manifest: m, files: { 'main.sh': SHELL } })
+    const id = await submit(app)
+    await api.waitFor(id, ({ chunks }) => chunks.active > 0, 60_000)
+    const whileRunning: string[] = []
+    await api.waitFor(
+      id,
+      job => {
+        whileRunning.push(...argumentsWith(KEY), ...argumentsWith(TOKEN))
+        return ended(job as { state: string })
+      },
+      60_000
+    )
+    expect(whileRunning).toEqual([])
+    expect(await seen(id)).toBe(GIVEN)
+    expect(await leaks()).toEqual([])
+  })
 
-  it.runIf(FULL)('gets them again after both machines were killed', async () => {
+  it.runIf(FULL)('receives secrets again after both nodes are killed', async () => {
     const id = await submit(await pushPython(api, 'app', PYTHON.replace('sleep(1)', 'sleep(2)'), SECRETS))
     await api.waitFor(id, ({ chunks }) => chunks.active > 0, 60_000)
     const [, port = '0'] = /\/tcp\/(\d+)/.exec(coordinator.addresses[0] ?? '') ?? []
@@ -136,14 +128,14 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     expect(await leaks()).toEqual([])
   })
 
-  it('is refused where strangers could read them, and where one is not stored', async () => {
+  it('is rejected if untrusted workers may run it, or if a secret is missing', async () => {
     const app = await pushPython(api, 'app', PYTHON, SECRETS)
     await expect(submit(app, { trust: 'verified' })).rejects.toThrow(/NS_E_CONFIG.*which strangers could read/)
     const other = await pushPython(api, 'app', PYTHON, { config: { secrets: ['none'] } })
     await expect(submit(other)).rejects.toThrow(/NS_E_SECRET.*there is no secret none/)
   })
 
-  it('shares them with no peer that has no lease of its job', async () => {
+  it('does not expose secrets to a peer without a lease', async () => {
     const id = await submit(await pushPython(api, 'app', PYTHON, SECRETS))
     const blobs = await openBlobStore(join(dir, 'stranger/blobs'))
     const up = Promise.withResolvers<string>()

@@ -11,7 +11,7 @@ const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 const SOON = { timeout: 20_000, interval: 50 }
 
-describe('an auction among real workers', () => {
+describe('auctions with real workers', () => {
   const { start } = nodesOfEachTest()
 
   async function submit(api: Api, chunks: number, config: object): Promise<string> {
@@ -29,7 +29,7 @@ describe('an auction among real workers', () => {
     return id
   }
 
-  it('is explained to the worker that lost it, by the API and the command', async () => {
+  it('explain a loss to the worker through the API and the CLI', async () => {
     const coordinator = await start('coordinator', 'c')
     const peers = coordinator.addresses.flatMap(address => ['--peer', address])
     const api = await Api.of(coordinator.dataDir)
@@ -41,7 +41,7 @@ describe('an auction among real workers', () => {
     }, SOON)
     const owner = await Api.of(dear.dataDir)
     let id = ''
-    // on a machine with much else to do a bid may come too late for its round, which is another reason
+    // Retry: under load a bid may miss its round and lose for a different reason.
     await vi.waitFor(
       async () => {
         id = await submit(api, 1, {})
@@ -71,7 +71,7 @@ describe('an auction among real workers', () => {
     expect((JSON.parse(json) as { auctions: object[] }).auctions[0]).toMatchObject({ job: id, state: 'lost' })
   })
 
-  it('of two coordinators shares one worker between them, and lends what one does not use to the other', async () => {
+  it('share a worker fairly between two coordinators, and reassign unused slots', async () => {
     const [one, two] = [await start('coordinator', 'c1'), await start('coordinator', 'c2')]
     const [first, second] = [await Api.of(one.dataDir), await Api.of(two.dataDir)]
     const worker = await start('worker', 'w', [
@@ -100,7 +100,7 @@ describe('an auction among real workers', () => {
     expect(await slots(first), 'with another, half').toBe(1)
     const later = (await second.waitFor(short, job => job.chunks.done >= 60, 60_000)).chunks.done as number
     const ratio = ((await doneOf()) - before) / (later - begun)
-    // the one that was there first neither starves the other nor is starved by it
+    // Neither job starves the other.
     expect(ratio).toBeGreaterThan(0.5)
     expect(ratio).toBeLessThan(2)
     expect((await second.waitFor(short, ended, 60_000)).state).toBe('COMPLETED')

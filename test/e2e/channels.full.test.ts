@@ -27,7 +27,7 @@ interface Paid {
   readonly acknowledgedSeq: number
 }
 
-/** Asks until the answer is the one waited for. */
+/** Polls `ask` until `done` accepts the value. */
 async function until<T>(
   what: string,
   ask: () => Promise<T | undefined>,
@@ -43,7 +43,7 @@ async function until<T>(
   }
 }
 
-describe('a coordinator whose ledger is not the newest', () => {
+describe('a coordinator with a stale ledger', () => {
   const nodes = nodesOfEachTest()
   let port: string
   beforeEach(() => {
@@ -77,7 +77,7 @@ describe('a coordinator whose ledger is not the newest', () => {
   const paid = async (of: StartedNode): Promise<Paid | undefined> =>
     ((await (await Api.of(of.dataDir)).call('GET', '/v1/wallet/workers')) as { workers: Paid[] }).workers[0]
 
-  /** Both sides have the same receipts, acknowledged, and nothing is open between them. */
+  /** Waits until both sides hold the same acknowledged receipts and nothing is owed. */
   async function expectAgreement(of: StartedNode): Promise<Paid> {
     const theirs = await until(
       'the acknowledgement of every receipt',
@@ -92,7 +92,7 @@ describe('a coordinator whose ledger is not the newest', () => {
     return theirs
   }
 
-  it('is refused with an old copy of the data folder, even as the later start; the true one is not harmed', async () => {
+  it('is rejected even with a higher incarnation, without affecting the current coordinator', async () => {
     const first = await coordinator('c')
     let w = await worker(first)
     await run(first, 10)
@@ -142,7 +142,7 @@ describe('a coordinator whose ledger is not the newest', () => {
     await until('the rejection', account, it => it.rejection?.code === 'COORDINATOR_BEHIND')
   }, 180_000)
 
-  it('is refused as a second process under the same start, and by name', async () => {
+  it('is rejected with TWO_COORDINATORS if it reuses an incarnation', async () => {
     const first = await coordinator('c')
     await first.stop()
     await cp(join(nodes.dir, 'c'), join(nodes.dir, 'copy'), { recursive: true })
@@ -159,7 +159,7 @@ describe('a coordinator whose ledger is not the newest', () => {
     await run(truth, 3)
   }, 120_000)
 
-  it('ends itself when a later start was obeyed and nothing else is wrong', async () => {
+  it('exits if a worker has accepted a later incarnation', async () => {
     const first = await coordinator('c')
     await first.stop()
     await cp(join(nodes.dir, 'c'), join(nodes.dir, 'copy'), { recursive: true })
@@ -181,7 +181,7 @@ describe('a coordinator whose ledger is not the newest', () => {
     expect(truth.process.exitCode).toBeNull()
   }, 120_000)
 
-  it('is told the truth after it lost its disk, says so, and goes on once its operator adopts it', async () => {
+  it('learns of its receipts after disk loss, and resumes once the operator adopts them', async () => {
     const first = await coordinator('c')
     await worker(first)
     await run(first, 20)
@@ -237,7 +237,7 @@ describe('a coordinator whose ledger is not the newest', () => {
   })
 })
 
-describe('a node that stands still for longer than a lease', () => {
+describe('a freeze longer than a lease', () => {
   let rig: CrashRig
   beforeEach(async () => {
     rig = await crashRig()
@@ -264,7 +264,7 @@ describe('a node that stands still for longer than a lease', () => {
     return { c, w1, api, id }
   }
 
-  it('as coordinator goes on where it was: everything is right and paid once', async () => {
+  it('a coordinator resumes with correct results and no double payment', async () => {
     const { c, api, id } = await started()
     c.process.kill('SIGSTOP')
     await delay(LEASE_MS + 2000)
@@ -272,7 +272,7 @@ describe('a node that stands still for longer than a lease', () => {
     await rig.expectRight(api, id)
   }, 180_000)
 
-  it('as coordinator, while a copy of its folder took over, commands no worker and pays nothing when it wakes', async () => {
+  it('a coordinator is fenced off if a copy took over', async () => {
     const c = await rig.start('coordinator', 'c')
     const begin = c.addresses.flatMap(address => ['--peer', address])
     const flags = ['--slots', '1', '--faults', '{"slowMs":400}']
@@ -295,7 +295,7 @@ describe('a node that stands still for longer than a lease', () => {
       await rig.expectRight(api, id)
       await delay(LEASE_MS)
       c.process.kill('SIGCONT')
-      // it is told that it is not the latest, or no worker talks to it: either way nothing of its is run or paid
+      // It is either superseded or ignored by workers. Either way it runs and pays nothing.
       await Promise.race([once(c.process, 'exit'), delay(3 * LEASE_MS)])
       if (c.process.exitCode === null)
         expect(await (await Api.of(c.dataDir)).job(id)).not.toMatchObject({ state: 'COMPLETED' })
@@ -318,7 +318,7 @@ describe('a node that stands still for longer than a lease', () => {
     }
   }, 300_000)
 
-  it('as worker is not paid for what others did meanwhile, and works on', async () => {
+  it('a worker resumes and is not paid for reassigned chunks', async () => {
     const { w1, api, id } = await started()
     w1.process.kill('SIGSTOP')
     await until(

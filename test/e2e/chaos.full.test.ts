@@ -37,7 +37,7 @@ describe('cluster chaos', () => {
   })
 
   it.each([1, 2, 3])(
-    'gets the right output and a balanced ledger with everything at once (seed %i)',
+    'produces correct output and a balanced ledger under all faults (seed %i)',
     async seed => {
       const { code, report, stderr } = await rig.run(
         100,
@@ -71,7 +71,7 @@ describe('cluster chaos', () => {
     600_000
   )
 
-  it('says so, with 4, when a majority of liars has its way', async () => {
+  it('exits with 4 if a malicious majority gets wrong results accepted', async () => {
     const { code, report } = await rig.run(20, '--workers', '6', '--liars', '6', '--replicas', '2', '--seed', '1')
     expect(report.verdict.end).toBe('wrong')
     expect(report.comparison?.wrong).toHaveLength(20)
@@ -79,7 +79,7 @@ describe('cluster chaos', () => {
     expect(code).toBe(4)
   }, 180_000)
 
-  it('says that an app is to blame that fails, or that gives other results each time', async () => {
+  it('blames a failing or nondeterministic app', async () => {
     const broken = join(rig.dir, 'hasher', 'app', 'main.py')
     const manifest = {
       name: 'hasher',
@@ -114,7 +114,7 @@ describe('cluster chaos', () => {
     })
   }, 300_000)
 
-  it('gets the right output on real processes that lie, are killed and cut off, with a ledger that balances, and leaves nothing behind', async () => {
+  it('survives wrong results, kills and partitions, and cleans up', async () => {
     const { code, report, stderr } = await rig.run(
       40,
       '--workers',
@@ -148,7 +148,7 @@ describe('cluster chaos', () => {
     expect(await rig.leftovers()).toEqual([])
   })
 
-  it('lets workers reach the coordinator by their links only, after resets and another start of it too', async () => {
+  it('routes all worker traffic through the proxies, also after resets and a restart', async () => {
     const cast = { liar: 0, 'on-off': 0, secretive: 0, flaky: 0, slow: 0, partitioned: 0, killed: 0, frozen: 0 }
     const options = {
       seed: 1,
@@ -208,7 +208,7 @@ describe('cluster chaos', () => {
   )
 })
 
-/** Ports on this machine that are connected to a port on it. */
+/** Peer ports of established local connections to `port`. */
 async function establishedWith(port: number): Promise<readonly number[]> {
   const lines = (await readFile('/proc/net/tcp', 'utf8'))
     .trim()

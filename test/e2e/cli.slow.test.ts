@@ -14,7 +14,7 @@ interface StartedNode {
 
 const GREETING = '\x13/multistream/1.0.0\n'
 
-/** Whether a node talks to another user of this machine, who knows its port and nothing else. */
+/** Whether a node negotiates with a local client that knows only its port. */
 async function greets(address: string): Promise<boolean> {
   const socket = connect(Number(/\/tcp\/(\d+)/.exec(address)?.[1]), '127.0.0.1')
   try {
@@ -30,7 +30,7 @@ async function greets(address: string): Promise<boolean> {
   }
 }
 
-describe('the command', () => {
+describe('the CLI', () => {
   let folder: CommandFolder
   let dir = ''
 
@@ -47,15 +47,15 @@ describe('the command', () => {
     return await folder.run(args, input)
   }
 
-  it('says that the disk is full, and leaves no half of a key in the way of the next try', async () => {
+  it('reports a full disk and leaves no partial key file', async () => {
     expect((await folder.runWithLittleRoom(['app', 'new', 'no-room'], 'said', 0)).stderr).toContain('NS_E_DISK')
     const words = ['key', 'network', '--out', 'full.key']
     expect((await folder.runWithLittleRoom(words, 'said', 0)).code).toBe(1)
     expect((await nightshift(words)).code).toBe(0)
   })
 
-  // without FULL, the commands of the README do the same
-  it.runIf(FULL)('makes an app that runs unchanged, alone and in a throw-away cluster', async () => {
+  // Outside the full tier, the README test covers this.
+  it.runIf(FULL)('scaffolds an app that runs standalone and on a temporary cluster', async () => {
     const tested = await nightshift(['app', 'test', 'hello', '--input', 'numbers.txt'])
     expect(tested, tested.stderr).toMatchObject({ code: 0 })
 
@@ -85,13 +85,13 @@ describe('the command', () => {
     const total = JSON.parse(await readFile(join(dir, 'result', 'total.json'), 'utf8')) as { lines: number }
     expect(total.lines).toBe(1000)
     expect((await nightshift(['receipt', 'verify', 'result.receipt.json', '--outputs', 'result'])).code).toBe(0)
-    // it lies beside the folder, and is as closed to others
+    // The receipt is as private as the output directory next to it.
     expect((await stat(join(dir, 'result.receipt.json'))).mode & 0o077).toBe(0)
     expect(await folder.processes()).toEqual([])
     expect(await readdir(join(dir, 'tmp'))).toEqual([])
   })
 
-  it('ends with the code that says what happened, and one JSON object with a reason', async () => {
+  it('reports failures with distinct exit codes and one JSON error object', async () => {
     expect((await nightshift(['job', 'run', '--no-such-flag'])).code).toBe(2)
     expect((await nightshift(['job', 'run'])).code).toBe(2)
     const missing = await nightshift(['job', 'run', '--app', './nowhere', '--output', 'json'])
@@ -125,13 +125,13 @@ describe('the command', () => {
     expect(report).toMatchObject({ state: 'FAILED', error: { code: 'NS_E_CHUNK_FAILED' } })
     expect(report.error.message).toContain('no cheese')
     expect(failed.stderr).toContain(`chunk 0 is saved in job-${report.id}`)
-    // the chunk is saved there unasked, so only for this user
+    // The chunk is saved automatically, so it must be private.
     expect((await stat(join(dir, `job-${report.id}`))).mode & 0o077).toBe(0)
     await writeFile(join(dir, 'broken', 'manifest.json'), '{ "name": ')
     expect((await nightshift(['app', 'validate', 'broken'])).code).toBe(2)
   })
 
-  it.runIf(SLOW)('brings a cluster up, works with it, and takes it down without a trace', async () => {
+  it.runIf(SLOW)('starts, uses, restarts and removes a cluster', async () => {
     const up = await nightshift(['cluster', 'up', '--workers', '1', '--output', 'json'])
     expect(up, up.stderr).toMatchObject({ code: 0 })
     expect((await nightshift(['cluster', 'up'])).stderr).toContain('runs already')
@@ -173,52 +173,49 @@ describe('the command', () => {
     await expect(access(join(dir, 'cluster'))).rejects.toThrow()
   })
 
-  it.runIf(FULL)(
-    'leaves no process behind when the owner of a throw-away cluster is killed, and no folder after the next start',
-    async () => {
-      await nightshift(['app', 'new', 'sleeper'])
-      await writeFile(join(dir, 'sleeper', 'app', 'main.py'), 'import time\ntime.sleep(60)\n')
-      const late = await nightshift([
-        'job',
-        'run',
-        '--app',
-        'sleeper',
-        '--input',
-        'numbers.txt',
-        '--local-cluster',
-        '1',
-        '--timeout',
-        '1',
-        '--output',
-        'json'
-      ])
-      expect(late.code).toBe(124)
-      expect(JSON.parse(late.stdout)).toMatchObject({
-        state: 'CANCELLED',
-        error: { code: 'NS_E_ABORTED', message: expect.stringContaining('1 s are over') as string }
-      })
-      const owner = folder.start(['job', 'run', '--app', 'sleeper', '--input', 'numbers.txt', '--local-cluster', '1'])
-      await until(async () => (await folder.processes()).length >= 2, 60_000)
-      owner.kill('SIGKILL')
-      await once(owner, 'close')
-      await until(async () => (await folder.processes()).length === 0)
-      const folders = join(dir, 'data', 'throw-away')
-      expect(await readdir(folders)).toHaveLength(1)
+  it.runIf(FULL)('cleans up a temporary cluster whose owner is killed', async () => {
+    await nightshift(['app', 'new', 'sleeper'])
+    await writeFile(join(dir, 'sleeper', 'app', 'main.py'), 'import time\ntime.sleep(60)\n')
+    const late = await nightshift([
+      'job',
+      'run',
+      '--app',
+      'sleeper',
+      '--input',
+      'numbers.txt',
+      '--local-cluster',
+      '1',
+      '--timeout',
+      '1',
+      '--output',
+      'json'
+    ])
+    expect(late.code).toBe(124)
+    expect(JSON.parse(late.stdout)).toMatchObject({
+      state: 'CANCELLED',
+      error: { code: 'NS_E_ABORTED', message: expect.stringContaining('1 s are over') as string }
+    })
+    const owner = folder.start(['job', 'run', '--app', 'sleeper', '--input', 'numbers.txt', '--local-cluster', '1'])
+    await until(async () => (await folder.processes()).length >= 2, 60_000)
+    owner.kill('SIGKILL')
+    await once(owner, 'close')
+    await until(async () => (await folder.processes()).length === 0)
+    const folders = join(dir, 'data', 'throw-away')
+    expect(await readdir(folders)).toHaveLength(1)
 
-      const next = await nightshift([
-        'job',
-        'run',
-        '--app',
-        'hello',
-        '--input',
-        'numbers.txt',
-        '--local-cluster',
-        '1',
-        '--out',
-        'again'
-      ])
-      expect(next, next.stderr).toMatchObject({ code: 0 })
-      expect([...(await readdir(folders)), ...(await readdir(join(dir, 'tmp')))]).toEqual([])
-    }
-  )
+    const next = await nightshift([
+      'job',
+      'run',
+      '--app',
+      'hello',
+      '--input',
+      'numbers.txt',
+      '--local-cluster',
+      '1',
+      '--out',
+      'again'
+    ])
+    expect(next, next.stderr).toMatchObject({ code: 0 })
+    expect([...(await readdir(folders)), ...(await readdir(join(dir, 'tmp')))]).toEqual([])
+  })
 })

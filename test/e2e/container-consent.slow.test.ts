@@ -7,7 +7,7 @@ import { folder } from '../support/folder.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 
-/** Starts a worker at a terminal, answers yes if asked, and prints what it said up to the end of its banner. */
+/** Starts a worker on a PTY, answers yes to any prompt, and prints its output through the banner. */
 const AT_TERMINAL = `
 import os, pty, signal, sys
 pid, terminal = pty.fork()
@@ -20,7 +20,7 @@ os.kill(pid, signal.SIGTERM)
 os.waitpid(pid, 0)
 print(said.decode())`
 
-it('worker asks once about containers of others, and the option withdraws the answer', async () => {
+it('a worker prompts once for third-party containers, and a flag revokes consent', async () => {
   const worker = [MAIN, 'worker', '--data', await folder(), '--engine', 'none', '--log-level', 'silent']
   const offline = ['--no-mdns', '--no-dht', '--listen', '/ip4/127.0.0.1/tcp/0']
   const start = async (...flags: string[]) => {

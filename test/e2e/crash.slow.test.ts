@@ -4,7 +4,7 @@ import { Api } from '../support/nodes.ts'
 
 /** Kills at each step of a chunk's life are in crash.full.test.ts. */
 describe('kill -9 of coordinator and workers at once', () => {
-  it('loses nothing: all come back, and no chunk that was finished runs again', async () => {
+  it('recovers without rerunning finished chunks', async () => {
     const rig = await crashRig()
     try {
       const workers = ['w1', 'w2', 'w3']

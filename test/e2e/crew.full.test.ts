@@ -12,7 +12,7 @@ import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 
-describe('a cluster of more workers than processes', () => {
+describe('a cluster with pooled workers', () => {
   let parent: string
   let dir: string
   const cluster = async (...args: readonly string[]): Promise<string> =>
@@ -28,7 +28,7 @@ describe('a cluster of more workers than processes', () => {
     await rm(parent, { recursive: true, force: true })
   })
 
-  it('is up, works with all of them, says who is gone, and leaves nothing', async () => {
+  it('spreads work, reports dead workers and cleans up', async () => {
     const { workers } = JSON.parse(await cluster('up', '--workers', '17', '--output', 'json')) as {
       workers: { pid: number; peerId: string }[]
     }

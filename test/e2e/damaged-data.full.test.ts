@@ -7,15 +7,14 @@ import { type CrashRig, crashRig } from '../support/crash.ts'
 import { damageLargest, DATABASE_FILES, filesIn } from '../support/data-folder.ts'
 import { Api, type StartedNode } from '../support/nodes.ts'
 
-/** Chunks of a job here. */
 const CHUNKS = 6
-/** Why a coordinator ends itself. It does so in the same way each time, so one is enough for every change. */
+/** Fatal coordinator errors: description, crash point and expected log. */
 const ENDS = [
   ['its ledger is found wrong', 'lease:decided:3:NS_E_LEDGER', /error NS_E_LEDGER/],
   ['its disk fails', 'commit:decided:2:NS_E_DISK', /error NS_E_DISK/]
 ] as const
 
-describe('a coordinator whose data does not verify', () => {
+describe('a coordinator with corrupt data', () => {
   let rig: CrashRig
   beforeEach(async () => {
     rig = await crashRig()
@@ -34,7 +33,7 @@ describe('a coordinator whose data does not verify', () => {
     return { coordinator, api: await Api.of(coordinator.dataDir), data: coordinator.dataDir }
   }
 
-  it('refuses to start, says why and what to do, and works on once it is repaired', async () => {
+  it('refuses to start with a remedy, and resumes after repair', async () => {
     const { coordinator, api, data } = await withWorkers()
     const done = (await rig.submit(api, CHUNKS)) ?? ''
     await rig.expectRight(api, done, CHUNKS)
@@ -75,7 +74,7 @@ describe('a coordinator whose data does not verify', () => {
   })
 
   it.each(ENDS)(
-    'ends when %s, and goes on at its next start',
+    'exits when %s, and resumes on restart',
     async (_, crash, told) => {
       const { coordinator, api } = await withWorkers(crash)
       const gone = once(coordinator.process, 'exit')
@@ -88,7 +87,7 @@ describe('a coordinator whose data does not verify', () => {
     180_000
   )
 
-  it('says so when the mirror is no better', async () => {
+  it('reports that the mirror is corrupt too', async () => {
     const { coordinator, api, data } = await withWorkers()
     await rig.expectRight(api, (await rig.submit(api, CHUNKS)) ?? '', CHUNKS)
     await coordinator.stop('SIGKILL')

@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 
-it('the demo finds everything as it should be', async () => {
+it('the demo script passes its checks', async () => {
   const script = fileURLToPath(new URL('../../scripts/demo', import.meta.url))
   const { stdout } = await promisify(execFile)('bash', [script])
   expect(stdout).toContain('Everything is as it should be')

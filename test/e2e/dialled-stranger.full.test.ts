@@ -2,17 +2,17 @@ import { describe, expect, it } from 'vitest'
 import { whyNoNetworks } from '../support/netns.ts'
 import { reachRig } from '../support/reach.ts'
 
-describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator behind a router', () => {
+describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator behind NAT', () => {
   const rig = reachRig()
 
-  it('does not let a stranger that it has dialled confirm what comes through a relay', async () => {
+  it('does not let an untrusted peer that it dialled verify a relayed worker', async () => {
     const { internet, start, jobs } = rig()
     await internet.host('relay', 2)
     await internet.host('stranger', 66)
     for (const [index, name] of ['home', 'key'].entries()) await internet.hidden(name, 11 + index)
     const relay = await start('worker', 'relay', ['--relay'])
     const dial = ['--peer', `/ip4/11.22.33.2/tcp/4001/p2p/${relay.peerId}`]
-    // the coordinator comes across it in the DHT
+    // The coordinator discovers this peer through the DHT.
     await start('worker', 'stranger', ['--relay', ...dial])
     const { dataDir, log } = await start('coordinator', 'home', dial)
     const api = await internet.api('home', dataDir)

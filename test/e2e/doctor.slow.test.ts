@@ -39,7 +39,7 @@ describe('nightshift doctor', () => {
     await rm(dir, { recursive: true, force: true })
   })
 
-  /** Of the folder alone: what this machine has is not the test's business. */
+  /** Returns only the data directory's checks, since machine checks depend on the host. */
   async function doctor(
     folder: string,
     ...words: readonly string[]
@@ -60,7 +60,7 @@ describe('nightshift doctor', () => {
   const severities = (checks: readonly Check[]): Record<string, string> =>
     Object.fromEntries(checks.map(({ code, severity }) => [code, severity]))
 
-  it('finds a worker well that works for a coordinator', async () => {
+  it('reports an admitted worker as healthy', async () => {
     await vi.waitFor(
       async () => {
         expect(
@@ -88,7 +88,7 @@ describe('nightshift doctor', () => {
     for (const { severity, remedy } of checks) if (severity === 'warning') expect(remedy).toBeTruthy()
   })
 
-  it('finds a coordinator well', async () => {
+  it('reports a coordinator as healthy', async () => {
     expect(severities((await doctor(coordinator.dataDir)).checks)).toMatchObject({
       RUNNING: 'ok',
       CLOCK: 'ok',
@@ -97,7 +97,7 @@ describe('nightshift doctor', () => {
     })
   })
 
-  it('shows what was advertised in the list of workers', async () => {
+  it('node list shows advertised capacity', async () => {
     const list = async (...args: readonly string[]): Promise<string> =>
       (await run(process.execPath, [MAIN, 'node', 'list', '--data', coordinator.dataDir, ...args])).stdout
     await vi.waitFor(
@@ -116,7 +116,7 @@ describe('nightshift doctor', () => {
     })
   })
 
-  it('says that a node which was killed does not run, and what to do', async () => {
+  it('reports a killed node with a remedy', async () => {
     await worker.stop('SIGKILL')
     const { exit, checks } = await doctor(worker.dataDir)
     expect(exit).toBe(1)

@@ -2,12 +2,12 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { allExamples } from '../../src/sdk/examples/catalog.ts'
 import { CommandFolder } from '../support/command.ts'
 
-/** All workloads, with the packages they need: this takes an hour on a small machine, and a container platform. */
+/** Needs a container platform, and takes an hour on a small machine. */
 describe('every example', async () => {
   let folder: CommandFolder
   beforeAll(async () => {
     folder = await CommandFolder.make()
-    // without it a case of "cutting" is left out; the other parts are in this checkout
+    // Needed by one "cutting" case. The other optional components are in the checkout.
     expect((await folder.run(['engine', 'install', 'languages'])).code).toBe(0)
     expect((await folder.run(['cluster', 'up', '--workers', '2'])).code).toBe(0)
   }, 900_000)
@@ -17,7 +17,7 @@ describe('every example', async () => {
   })
 
   it.each((await allExamples()).map(({ name }) => name))(
-    '%s gives a result that is right',
+    '%s produces a correct result',
     async name => {
       const { code, stdout, stderr } = await folder.run(['example', 'run', name])
       expect(stdout, stderr).toContain('the result is right')

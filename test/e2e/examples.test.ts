@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { CommandFolder } from '../support/command.ts'
 import { FULL } from '../support/full.ts'
 
-describe('examples that need no container', () => {
+describe('examples without containers', () => {
   let folder: CommandFolder
   beforeAll(async () => {
     folder = await CommandFolder.make()
@@ -13,7 +13,7 @@ describe('examples that need no container', () => {
     await folder.remove()
   })
 
-  it.runIf(FULL)('are listed, run with one command, and say that their result is right', async () => {
+  it.runIf(FULL)('lists, runs and verifies an example', async () => {
     const listed = await folder.run(['example', 'list', '--output', 'json'])
     expect(JSON.parse(listed.stdout)).toEqual(expect.arrayContaining([{ name: 'mathematics', installed: true }]))
 
@@ -22,13 +22,13 @@ describe('examples that need no container', () => {
     expect(stdout).toContain('the result is right')
     expect(code).toBe(0)
 
-    // like it the user makes an app, and changes it
+    // Create an app from the example and edit it.
     expect((await folder.run(['app', 'new', 'mine', '--like', 'mathematics'])).code).toBe(0)
     await writeFile(join(folder.dir, 'mine/app/main.py'), 'print("nothing")\n')
     expect((await folder.run(['app', 'validate', 'mine'])).code).toBe(0)
   })
 
-  it.runIf(FULL)('run on a cluster that is there, with input out of packages or of the user', async () => {
+  it.runIf(FULL)('runs on an existing cluster with bundled or user input', async () => {
     expect((await folder.run(['cluster', 'up', '--workers', '2'])).code).toBe(0)
     try {
       for (const name of ['simulation', 'logs', 'cutting/time']) {
@@ -47,14 +47,14 @@ describe('examples that need no container', () => {
     }
   })
 
-  it('are not needed to see how a file would be cut by a built-in engine', async () => {
+  it('previews a built-in partitioner with "engine test"', async () => {
     const test = ['engine', 'test', 'lines', '--input', 'numbers.txt', '--param', 'count=400', '--out', 'pieces']
     const { code, stdout, stderr } = await folder.run(test)
     expect(stdout, stderr).toContain('lines makes 3 chunks')
     expect(code).toBe(0)
     expect(await readFile(join(folder.dir, 'pieces/data_2.bin'), 'utf8')).toMatch(/^801\n(\d+\n)*1000\n$/)
 
-    // one that runs in a sandbox
+    // A sandboxed engine.
     await writeFile(join(folder.dir, 'days.csv'), 'day,sold\n2026-01-02,3\n2026-02-01,4\n2026-01-05,5\n')
     const byMonth = [
       'engine',
@@ -72,13 +72,13 @@ describe('examples that need no container', () => {
     expect(await readFile(join(folder.dir, 'months/data_000000001.bin'), 'utf8')).toBe('day,sold\n2026-02-01,4\n')
   })
 
-  it('that takes no input says so', async () => {
+  it('rejects --input for an example without input', async () => {
     const { code, stderr } = await folder.run(['example', 'run', 'mathematics', '--input', '.'])
     expect(stderr).toContain('takes no input')
     expect(code).toBe(2)
   })
 
-  it('that does not exist is refused with those that do', async () => {
+  it('rejects an unknown example and lists the valid ones', async () => {
     const { code, stderr } = await folder.run(['example', 'run', 'dreams'])
     expect(stderr).toContain('choose one of')
     expect(stderr).toContain('simulation')

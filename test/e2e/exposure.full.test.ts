@@ -10,9 +10,9 @@ const canRunAsNobody =
   spawnSync(AS_NOBODY[0] ?? '', [...AS_NOBODY.slice(1), process.execPath, 'dist/cli/main.js', '--version']).status === 0
 
 it.runIf(canRunAsNobody).each([
-  ['no containers to a stranger, and says why', false],
+  ['no containers to an untrusted coordinator, and logs why', false],
   ["containers to its owner's coordinator", true]
-])('a worker that root does not run offers %s', async (_, isOwn) => {
+])('an unprivileged worker offers %s', async (_, isOwn) => {
   const coordinator = await startNode('coordinator', await folder(), ['--no-containers'])
   onTestFinished(async () => await coordinator.stop())
   const home = await folder()

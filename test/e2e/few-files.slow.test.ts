@@ -7,7 +7,7 @@ import { Api, ended, launch, startNode } from '../support/nodes.ts'
 import { submitNoops } from '../support/wasm.ts'
 
 it.runIf(process.platform === 'linux')(
-  'peers leave files to a node that may open few, and a machine that its owner named works for it',
+  'a connection flood neither exhausts file descriptors nor locks out an allowlisted worker',
   async () => {
     const dir = await folder({})
     const workerDir = await folder({})

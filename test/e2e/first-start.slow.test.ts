@@ -93,7 +93,7 @@ it('up stops its coordinator when the worker fails', async () => {
   expect(await home.nodes()).toEqual([])
 })
 
-it('two hosts with one home get a node each, and doctor and down run whatever is damaged', async () => {
+it('hosts that share a home get separate nodes, and doctor and down tolerate corrupt state', async () => {
   const home = await newHome({ NIGHTSHIFT_CACHE: undefined })
   const [first, second] = [home.via(...onHost('node1')), home.via(...onHost('node2'))]
   const { join: invitation } = await first('up')

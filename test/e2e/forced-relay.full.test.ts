@@ -6,7 +6,7 @@ import { reachRig } from '../support/reach.ts'
 describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator with an open port', () => {
   const rig = reachRig()
 
-  it('takes no workers through the relay of a stranger who says that it found no way', async () => {
+  it('rejects workers relayed by an untrusted peer that reported it unreachable', async () => {
     const { internet, start } = rig()
     await internet.host('coordinator', 2)
     await internet.host('stranger', 66)
@@ -16,7 +16,7 @@ describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator with an op
         'ip',
         `netns exec ${internet.of(host)} iptables -w -A OUTPUT -d 11.22.33.2 -p tcp ${rest}`.split(' ')
       )
-    // it gets in once, and not when it is asked to dial back
+    // Allow the first connection, but block the dial-back.
     rule('stranger', '--syn -m limit --limit 1/hour --limit-burst 1 -j ACCEPT')
     for (const host of ['stranger', 'key']) rule(host, '--syn -j REJECT --reject-with tcp-reset')
     const { peerId, dataDir, log } = await start('coordinator', 'coordinator')

@@ -18,7 +18,7 @@ const waits = ({ log }: StartedNode): number =>
   log().match(/the disk is full, so writes to \S+state wait/g)?.length ?? 0
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-  'nodes whose disk another program fills wait and say so, go on by themselves, and can be stopped meanwhile',
+  'nodes report a full disk, resume once space is freed, and can stop while blocked',
   async () => {
     const dir = await smallDisk(600)
     const coordinator = await startNode('coordinator', `${dir}/coordinator`)
@@ -31,7 +31,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
       const id = await submitNoops(api, 600)
       await api.waitFor(id, job => job.chunks.done > 0, 60_000)
       const before = waits(coordinator)
-      // a coordinator that sees the disk fill up gives out no more work, and may have nothing left to write
+      // Freeze it: otherwise it sees the disk filling, stops leasing, and may have no write to block on.
       coordinator.process.kill('SIGSTOP')
       // a write that is under way must still find space
       execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 12 * 1024 ** 2), `${dir}/most`])
@@ -54,7 +54,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 )
 
 it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
-  'a command that starts a node on a full disk says so, and does not wait for it',
+  'starting a node on a full disk fails instead of hanging',
   async () => {
     const dir = await smallDisk(8)
     await expect(startBackgroundNode('coordinator', dir)).rejects.toMatchObject({ code: 'NS_E_DISK' })
@@ -62,7 +62,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 )
 
 it.runIf(process.platform === 'linux').each(['json', 'text'])(
-  'nodes whose log in %s finds no space work on',
+  'nodes keep working if their %s log is on a full disk',
   async format => {
     const dir = await folder({})
     const within = ['sh', '-c', 'exec "$@" 2>/dev/full', 'sh']

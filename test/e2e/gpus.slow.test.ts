@@ -29,7 +29,7 @@ it('runs one command per GPU, even with a higher -j', async () => {
   expect(output).toMatch(/^([01]\n){6}$/)
 })
 
-it("keeps to the caller's selection, in the sandbox", async () => {
+it("respects the caller's CUDA_VISIBLE_DEVICES in the sandbox", async () => {
   const script = "CUDA_VISIBLE_DEVICES=GPU-bbbb nightshift map -k --gpus 1 'echo {} $CUDA_VISIBLE_DEVICES' ::: a b"
   expect(await user.output(script, IN_PROJECT)).toBe('a 1\nb 1\n')
 })

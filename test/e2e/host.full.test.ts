@@ -11,7 +11,7 @@ import { type StartedNode, startNode } from '../support/nodes.ts'
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 
-describe.runIf(process.platform === 'linux')('an app that calls programs of the machine', () => {
+describe.runIf(process.platform === 'linux')('a host app', () => {
   let dir = ''
   let coordinator: StartedNode
   const nodes: StartedNode[] = []
@@ -34,7 +34,7 @@ describe.runIf(process.platform === 'linux')('an app that calls programs of the 
     nodes.push(
       ...(await Promise.all([
         startNode('worker', join(dir, 'mine'), ['--log-level', 'warn', ...own, ...peers], env),
-        // it would take the coordinator's apps, and is not of its owner
+        // This worker trusts the coordinator, but is not one of its own workers.
         startNode('worker', join(dir, 'theirs'), ['--log-level', 'warn', '--own', coordinator.peerId, ...peers], env)
       ]))
     )
@@ -48,7 +48,7 @@ describe.runIf(process.platform === 'linux')('an app that calls programs of the 
   const nightshift = async (...args: string[]): Promise<string> =>
     (await run(process.execPath, [MAIN, ...args, '--data', coordinator.dataDir], { cwd: dir })).stdout
 
-  it('waits with the name of what is missing, and runs on machines of its owner once that is installed', async () => {
+  it('stalls on a missing program, and runs on an own worker once it is installed', async () => {
     const id = (await nightshift('job', 'run', '--app', 'greet', '--input', 'name.txt', '--id-only')).trim()
     await vi.waitFor(
       async () => {

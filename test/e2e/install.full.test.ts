@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { cacheFolder } from '../../src/util/paths.ts'
 
 const run = promisify(execFile)
-/** All that the machine has: no compiler, no make, no Python. */
+/** The only programs on PATH: no compiler, make or Python. */
 const PROGRAMS = ['node', 'npm', 'env', 'sh', 'ldd', 'bwrap', 'setpriv']
 const COMPILER = resolve('node_modules/typescript-native/bin/tsc')
 const TYPES = resolve('node_modules/@types')
@@ -26,8 +26,8 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true })
 })
 
-it('a packed release installs without compiler and registry, runs a job, and has the types of its client', async () => {
-  // a pack would build again, and other tests use the present build
+it('a release tarball installs offline without a compiler, runs a job and ships client types', async () => {
+  // Skip the prepack build, because other tests are using dist/.
   await run('node', ['scripts/types.mjs'])
   await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder])
   const [release = ''] = await readdir(folder)

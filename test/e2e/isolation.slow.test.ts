@@ -39,14 +39,14 @@ describe('a machine without bubblewrap and without a container engine', () => {
     return { stderr: await text(child.stderr), code: await code }
   }
 
-  it("refuses strangers' apps, even where its owner would take them, and says what to install", async () => {
+  it('refuses untrusted apps despite --allow-process-isolation, and names the missing package', async () => {
     const { code, stderr } = await nightshift('worker', '--allow-process-isolation', '--no-mdns', '--no-dht')
     expect(code).toBe(1)
     expect(stderr).toContain('NS_E_ISOLATION')
     expect(stderr).toContain('install the package "bubblewrap"')
   })
 
-  it('runs no app without a yes, which scripts give with an option', async () => {
+  it('requires approval or --allow-process-isolation to run an app', async () => {
     const test = ['app', 'test', 'hello', '--input', 'numbers.txt'] as const
     const refused = await nightshift(...test)
     expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(SENTENCE) as string })
@@ -55,12 +55,12 @@ describe('a machine without bubblewrap and without a container engine', () => {
     expect(ran, ran.stderr).toMatchObject({ code: 0, stderr: expect.stringContaining(SENTENCE) as string })
   })
 
-  it.runIf(SLOW)('does not open a debugger for an app that asks a node to', async () => {
+  it.runIf(SLOW)('does not open the inspector on SIGUSR1', async () => {
     const node = await startNode('coordinator', join(dir, 'asked'), ['--no-containers'])
     const api = await Api.of(node.dataDir)
     try {
       node.process.kill('SIGUSR1')
-      // a debugger says so at once, before the next answers
+      // The inspector would announce itself before these requests finish.
       for (let n = 0; n < 20; n++) await api.call('GET', '/v1/computing/status')
       expect(node.log()).not.toContain('Debugger listening')
     } finally {
@@ -68,7 +68,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     }
   })
 
-  it.runIf(SLOW)('does not let Ctrl-Z suspend a node, whose apps would run on unwatched', async () => {
+  it.runIf(SLOW)('ignores SIGTSTP, so that apps do not run unsupervised', async () => {
     const node = await startNode('coordinator', join(dir, 'suspended'), ['--no-containers'])
     try {
       await (await Api.of(node.dataDir)).call('GET', '/v1/computing/status')
@@ -80,7 +80,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     }
   })
 
-  it.runIf(FULL)('runs jobs of its own in a local cluster, and says once what their apps can do', async () => {
+  it.runIf(FULL)('runs own jobs on a local cluster with one warning', async () => {
     const ran = await nightshift('job', 'run', '--app', 'hello', '--input', 'numbers.txt', '--local-cluster', '1')
     expect(ran, ran.stderr).toMatchObject({ code: 0 })
     expect(ran.stderr.split(SENTENCE)).toHaveLength(2)

@@ -19,8 +19,8 @@ afterAll(async () => {
   await sandbox.close()
 })
 
-/** Gets the part "languages" with its model, and people who speak: 100 MB. */
-it('a recording is cut where another language begins, and each piece says which', async () => {
+/** Downloads the "languages" component, its model and speech samples (100 MB). */
+it('splits audio at language changes and tags each chunk', async () => {
   const dir = await folder()
   vi.stubEnv('NIGHTSHIFT_DATA', dir)
   await installPart('languages', signal)

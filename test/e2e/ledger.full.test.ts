@@ -7,7 +7,7 @@ import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { nodesOfEachTest } from '../support/nodes-of-test.ts'
 import { submitNoops } from '../support/wasm.ts'
 
-describe('the ledger of a coordinator whose disk lies', () => {
+describe('ledger integrity', () => {
   const nodes = nodesOfEachTest()
   let data: string
   beforeEach(() => {
@@ -20,7 +20,7 @@ describe('the ledger of a coordinator whose disk lies', () => {
     args: readonly string[] = []
   ): Promise<StartedNode> => await nodes.start(role, name, ['--no-containers', ...args])
 
-  it('is not served with, is found damaged, repaired from the mirror, and the job goes on', async () => {
+  it('detects corruption at startup, repairs from the mirror and resumes', async () => {
     const first = await start('coordinator', 'c')
     const api = await Api.of(data)
     const done = await submitNoops(api, 50)
@@ -54,7 +54,7 @@ describe('the ledger of a coordinator whose disk lies', () => {
     expect(await again.waitFor(next, ended, 60_000)).toMatchObject({ state: 'COMPLETED' })
   })
 
-  it('can be checked anywhere by its journal alone, and any change in it shows', async () => {
+  it('verifies an exported journal offline and detects tampering', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(data)
     const id = await submitNoops(api, 20)
@@ -80,7 +80,7 @@ describe('the ledger of a coordinator whose disk lies', () => {
     expect((await nightshift('ledger', 'verify', join(nodes.dir, 'nothing'))).stderr).toMatch(/NS_E_INPUT_UNREADABLE/)
   })
 
-  it('is vouched for by checkpoints, from which on it can be checked without its beginning', async () => {
+  it('verifies a journal suffix from a checkpoint', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(data)
     await start('worker', 'w', ['--peer', coordinator.addresses[0] ?? '', '--slots', '1'])

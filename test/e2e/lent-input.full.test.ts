@@ -8,7 +8,7 @@ import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
 const MIB = 1024 ** 2
-/** Large enough: to copy them takes much longer than to see that the job runs. */
+/** Large enough that the job starts long before the input is copied. */
 const [CHUNKS, CHUNK_BYTES] = [20, 16 * MIB]
 
 const SIZE = `
@@ -32,7 +32,7 @@ afterEach(async () => {
   await rig.close()
 })
 
-/** A job on the input, that is cut and waits for a worker. */
+/** Submits a job that is partitioned and waits for a worker. */
 async function submitted(): Promise<string> {
   const api = await Api.of(coordinator.dataDir)
   const client = await findCoordinator(coordinator.dataDir)
@@ -44,7 +44,7 @@ async function submitted(): Promise<string> {
   return id
 }
 
-it('a coordinator that is killed while it copies the input of a job goes on with it', async () => {
+it('resumes a job after the coordinator is killed while copying its input', async () => {
   const id = await submitted()
   await coordinator.stop('SIGKILL')
   coordinator = await rig.start('coordinator', 'c')
@@ -60,7 +60,7 @@ it('a coordinator that is killed while it copies the input of a job goes on with
   expect(typeof total === 'string' ? JSON.parse(total) : total).toEqual({ bytes: CHUNKS * CHUNK_BYTES })
 })
 
-it('a job whose input is changed before it was copied fails, and says so', async () => {
+it('fails a job whose input changes before it is copied', async () => {
   const id = await submitted()
   await coordinator.stop('SIGKILL')
   const file = await open(input, 'r+')

@@ -10,7 +10,7 @@ import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { nodesOfEachTest } from '../support/nodes-of-test.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
 
-describe('a job among strangers, over real processes and sockets', () => {
+describe('jobs on untrusted worker processes', () => {
   const { start } = nodesOfEachTest()
 
   const dial = (coordinator: StartedNode): string[] => coordinator.addresses.flatMap(address => ['--peer', address])
@@ -49,8 +49,8 @@ describe('a job among strangers, over real processes and sockets', () => {
 
   const expected = createHash('sha256').update(EXPECTED).digest('hex')
 
-  // without FULL, the same comes true under cluster chaos
-  it.runIf(FULL)('gets the reference output with a liar, a slow worker and one killed mid-chunk', async () => {
+  // Also covered by the cluster chaos tests.
+  it.runIf(FULL)('produces correct output with a malicious, a slow and a killed worker', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(coordinator.dataDir)
     await start('worker', 'honest', dial(coordinator))
@@ -122,38 +122,31 @@ describe('a job among strangers, over real processes and sockets', () => {
     expect(tasks.filter(task => task.state === 'SETTLED')).toHaveLength(80)
   })
 
-  it.runIf(FULL)(
-    'decides paid results of a caught worker again, also when the coordinator dies meanwhile',
-    async () => {
-      const first = await start('coordinator', 'c', [], { NIGHTSHIFT_CRASH: 'paid-read:decided' })
-      const port = /\/tcp\/(\d+)/.exec(first.addresses[0] ?? '')?.[1] ?? ''
-      const died = once(first.process, 'exit')
-      // with so little credit it asks for its pay all the time
-      const liar = ['--credit-limit', '0.004', '--faults', '{"slowMs":50,"onOff":150}']
-      await start('worker', 'liar', [...dial(first), '--slots', '1', ...liar])
-      await start('worker', 'honest', [...dial(first), '--slots', '1', '--faults', '{"slowMs":50}'])
-      const size = 64
-      const id = await submit(
-        await Api.of(first.dataDir),
-        { replicas: undefined, confidence: 90, taskTimeout: 2 },
-        size
-      )
-      await died
+  it.runIf(FULL)("reverifies a penalized worker's paid results across a coordinator crash", async () => {
+    const first = await start('coordinator', 'c', [], { NIGHTSHIFT_CRASH: 'paid-read:decided' })
+    const port = /\/tcp\/(\d+)/.exec(first.addresses[0] ?? '')?.[1] ?? ''
+    const died = once(first.process, 'exit')
+    // A low credit limit forces frequent settlement.
+    const liar = ['--credit-limit', '0.004', '--faults', '{"slowMs":50,"onOff":150}']
+    await start('worker', 'liar', [...dial(first), '--slots', '1', ...liar])
+    await start('worker', 'honest', [...dial(first), '--slots', '1', '--faults', '{"slowMs":50}'])
+    const size = 64
+    const id = await submit(await Api.of(first.dataDir), { replicas: undefined, confidence: 90, taskTimeout: 2 }, size)
+    await died
 
-      const second = await start('coordinator', 'c', ['--listen', `/ip4/127.0.0.1/tcp/${port}`])
-      const api = await Api.of(second.dataDir)
-      expect(await api.waitFor(id, ended, 200_000)).toMatchObject({ state: 'COMPLETED' })
-      const right = createHash('sha256')
-      for (let at = 0; at < INPUT.length; at += size) right.update(reference(INPUT.subarray(at, at + size)))
-      expect(await output(api, id)).toBe(right.digest('hex'))
-      await expectBalancedLedger(api)
-      expect(JSON.stringify(await api.call('GET', `/v1/computing/jobs/${id}/tasks?state=REVOKED`))).toContain(
-        'it was paid'
-      )
-    }
-  )
+    const second = await start('coordinator', 'c', ['--listen', `/ip4/127.0.0.1/tcp/${port}`])
+    const api = await Api.of(second.dataDir)
+    expect(await api.waitFor(id, ended, 200_000)).toMatchObject({ state: 'COMPLETED' })
+    const right = createHash('sha256')
+    for (let at = 0; at < INPUT.length; at += size) right.update(reference(INPUT.subarray(at, at + size)))
+    expect(await output(api, id)).toBe(right.digest('hex'))
+    await expectBalancedLedger(api)
+    expect(JSON.stringify(await api.call('GET', `/v1/computing/jobs/${id}/tasks?state=REVOKED`))).toContain(
+      'it was paid'
+    )
+  })
 
-  it.runIf(FULL)('lets a worker that comes back keep its identity and its finished results', async () => {
+  it.runIf(FULL)('a restarted worker keeps its identity and finished results', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(coordinator.dataDir)
     await start('worker', 'w1', dial(coordinator))
@@ -169,12 +162,12 @@ describe('a job among strangers, over real processes and sockets', () => {
     await expectBalancedLedger(api)
   })
 
-  it('refuses a second coordinator on the same data folder, with a remedy', async () => {
+  it('rejects a second coordinator on the same data directory', async () => {
     await start('coordinator', 'c')
     await expect(start('coordinator', 'c')).rejects.toThrow('NS_E_DATA_LOCKED')
   })
 
-  it.runIf(FULL)('holds a job that no worker can run, says why, and does not disturb another', async () => {
+  it.runIf(FULL)('stalls an unplaceable job with a reason, without blocking others', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(coordinator.dataDir)
     for (const name of ['w1', 'w2']) await start('worker', name, [...dial(coordinator), '--no-containers'])
@@ -209,13 +202,13 @@ describe('a job among strangers, over real processes and sockets', () => {
     await expectBalancedLedger(api)
   })
 
-  it.runIf(FULL)('leaves no content of an ended job behind but its output', async () => {
+  it.runIf(FULL)('deletes all blobs of a finished job except its output', async () => {
     const coordinator = await start('coordinator', 'c')
     const api = await Api.of(coordinator.dataDir)
     for (const name of ['w1', 'w2']) await start('worker', name, dial(coordinator))
     const id = await submit(api)
     await api.waitFor(id, ended, 180_000)
-    // HEAD would keep what it asks about
+    // Use GET: HEAD would extend the blob's retention.
     const gone = await waitUntil(
       async () =>
         (
@@ -229,7 +222,7 @@ describe('a job among strangers, over real processes and sockets', () => {
     expect(await output(api, id)).toBe(expected)
   })
 
-  it.runIf(FULL)('ends by itself when asked to, with nothing that keeps the process alive', async () => {
+  it.runIf(FULL)('nodes exit cleanly on SIGTERM', async () => {
     const coordinator = await start('coordinator', 'c')
     const worker = await start('worker', 'w1', dial(coordinator))
     await Promise.all([coordinator.stop('SIGTERM'), worker.stop('SIGTERM')])

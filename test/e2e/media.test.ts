@@ -22,7 +22,7 @@ const FILM_CODECS = [
   ...['-c:v', 'libx264', '-g', '25', '-preset', 'fast', '-c:a', 'aac']
 ]
 
-describe('sound and video', () => {
+describe('audio and video engines', () => {
   let dir = ''
   let sandbox: Sandbox
   let talk: Buffer
@@ -45,7 +45,7 @@ describe('sound and video', () => {
     return execFileSync('ffmpeg', ['-v', 'error', '-y', ...args], { encoding: 'utf8' })
   }
 
-  /** A hash of all samples or pictures, and for pictures of their times too. */
+  /** Hashes all audio samples, or all frames with their timestamps. */
   async function content(file: Uint8Array, stream: 'a' | 'v'): Promise<string> {
     const path = join(dir, `${Math.random()}`)
     await writeFile(path, file)
@@ -55,7 +55,7 @@ describe('sound and video', () => {
   it.each([
     ...(FULL ? [['audio-time', { every: 6, overlap: 1 }, 4] as const] : []),
     ['audio-silence', { every: 4 }, 4] as const
-  ])('a recording is the same again, cut by %s %j and joined', async (engine, params, count) => {
+  ])('audio round-trips through %s %j', async (engine, params, count) => {
     const cut = await sandbox.partition(engine, { 'a.wav': talk, 'b.wav': talk }, params)
     expect(cut.chunks).toHaveLength(2 * count)
     const output = await sandbox.assemble(
@@ -69,7 +69,7 @@ describe('sound and video', () => {
   })
 
   it.each([...(FULL ? [['video-time', { frames: 50 }] as const] : []), ['video-scene', {}] as const])(
-    'a video has the same pictures at the same times again, cut by %s %j and joined',
+    'video frames and timestamps round-trip through %s %j',
     async (engine, params) => {
       const cut = await sandbox.partition(engine, { 'film.mp4': film }, params)
       expect(cut.chunks).toHaveLength(3)
@@ -84,7 +84,7 @@ describe('sound and video', () => {
     }
   )
 
-  it('tell the app their height', async () => {
+  it('tags chunks with their target height', async () => {
     const tag = async (chunk: Buffer): Promise<string> => {
       await writeFile(join(dir, 'data.bin'), chunk)
       const args = ['-v', 'error', '-show_entries', 'format_tags=comment', '-of', 'csv=p=0', join(dir, 'data.bin')]
@@ -95,7 +95,7 @@ describe('sound and video', () => {
     expect(await tag(sizes.chunks[0]!)).toBe('120')
   })
 
-  it('a part that is not installed is named with the command that brings it', async () => {
+  it('gives the install command for a missing component', async () => {
     vi.stubEnv('NIGHTSHIFT_DATA', dir)
     await expect(sandbox.partition('audio-language', { 'talk.wav': talk })).rejects.toMatchObject({
       code: 'NS_E_PLATFORM',
@@ -104,7 +104,7 @@ describe('sound and video', () => {
     vi.unstubAllEnvs()
   })
 
-  it('a file that is no recording is named', async () => {
+  it('names an input file that is not audio', async () => {
     await expect(sandbox.partition('audio-silence', { 'notes.txt': 'no sound' })).rejects.toMatchObject({
       code: 'NS_E_ENGINE_FAILED',
       message: expect.stringContaining('notes.txt'),
@@ -112,7 +112,7 @@ describe('sound and video', () => {
     })
   })
 
-  it.runIf(FULL)('go through a whole job, and come back as they were', async () => {
+  it.runIf(FULL)('audio round-trips through a whole job', async () => {
     const work = await CommandFolder.make()
     try {
       await work.run(['app', 'new', 'copy'])

@@ -9,7 +9,7 @@ const limit = ({ process: { pid } }: StartedNode, files: number | undefined): vo
   void execFileSync('prlimit', [`--pid=${pid}`, `--nofile=${files}:`])
 
 it.runIf(process.platform === 'linux').each(['coordinator', 'worker'] as const)(
-  'a %s that can open no file in the middle of a job says so, and finishes the job when it can again',
+  'a %s reports file descriptor exhaustion and then recovers',
   async role => {
     const dir = await folder({})
     const coordinator = await startNode('coordinator', `${dir}/coordinator`)

@@ -10,13 +10,10 @@ import { Internet, whyNoNetworks } from '../support/netns.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 
-/**
- * A machine of its own as far as this system can make one: data folders, and a network namespace where that is
- * possible.
- */
+/** A simulated machine: separate data directories and, where possible, a network namespace. */
 interface Machine {
   readonly data: string
-  /** what a command prints, or throws with what it said */
+  /** Returns the command's stdout, or throws with its output. */
   readonly run: (...args: readonly string[]) => Promise<string>
   readonly pids: () => Promise<readonly number[]>
 }
@@ -69,7 +66,7 @@ async function workersOf(first: Machine): Promise<Listed['nodes']> {
 }
 
 it.skipIf(process.platform !== 'linux')(
-  'two machines of one owner find each other with two commands, work together, and come back after a power cut',
+  'two machines pair with up and join, share work and recover from being killed',
   async () => {
     const desk = await machine('desk', 1)
     const attic = await machine('attic', 2)
@@ -83,7 +80,7 @@ it.skipIf(process.platform !== 'linux')(
     expect([...(await workersOf(desk))].sort((a, b) => a.name.localeCompare(b.name))).toEqual(both)
     await expect(desk.run('join', code)).rejects.toThrow('has a coordinator of its own')
 
-    // the code is nowhere but in the terminal
+    // The join code must not leak into process arguments or files.
     for (const pid of [...(await desk.pids()), ...(await attic.pids())])
       expect(await readFile(`/proc/${pid}/cmdline`, 'utf8')).not.toContain(code)
     for (const file of await readdir(dir, { recursive: true, withFileTypes: true }))
@@ -113,7 +110,7 @@ it.skipIf(process.platform !== 'linux')(
 )
 
 it.skipIf(process.platform !== 'linux')(
-  '"up" says so where its coordinator has run before, and stays open to strangers',
+  '"up" warns that a pre-existing coordinator stays open to untrusted peers',
   async () => {
     const used = await machine('used', 3)
     await mkdir(join(used.data, 'coordinator'), { recursive: true, mode: 0o700 })

@@ -14,10 +14,10 @@ const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 /** The hasher with so many rounds that a chunk takes seconds. */
 const LONG = HASHER.replace('(i32.const 200))))', '(i32.const 3000000))))')
-/** What takes effect within two seconds is given this long on a machine that is busy with other tests, milliseconds. */
+/** Changes take effect within 2 s. The rest is slack for a loaded machine. */
 const SOON = { timeout: 20_000, interval: 50 }
 
-describe('a machine that belongs to somebody', () => {
+describe('owner controls', () => {
   const nodes = nodesOfEachTest()
   let coordinator: StartedNode
   let worker: StartedNode
@@ -45,7 +45,7 @@ describe('a machine that belongs to somebody', () => {
     return await nodes.start(role, name, ['--log-level', 'info', ...args])
   }
 
-  /** What is simulated of the machine: its owner is away, and it has nothing else to do, unless said otherwise. */
+  /** Sets the simulated machine state. Default: owner away, no other load, mains power. */
   const sees = async (seen: object): Promise<void> => {
     await replace('seen.json', JSON.stringify({ inputIdleMs: 10_000_000, otherLoad: 0, onBattery: false, ...seen }))
   }
@@ -84,7 +84,7 @@ describe('a machine that belongs to somebody', () => {
   const explained = async (id: string): Promise<string> =>
     JSON.stringify(await jobs.call('GET', `/v1/computing/jobs/${id}/explain`))
 
-  it('holds what runs while its owner pauses it, says so to both sides, and goes on where it was', async () => {
+  it('pause suspends a task, is reported on both nodes, and resumes without a rerun', async () => {
     const id = await submit(1)
     await vi.waitFor(
       () => {
@@ -95,7 +95,7 @@ describe('a machine that belongs to somebody', () => {
     await owner.call('POST', '/v1/owner/pause', { release: false })
     await vi.waitFor(() => {
       expect(stopped(worker)).toBeGreaterThan(0)
-      // a runner without a task stands still as well
+      // Idle runners are stopped too, so also check that none is computing.
       expect(computing(worker)).toBe(false)
     }, SOON)
     expect(await state()).toEqual(['suspended', 'OWNER_PAUSED'])
@@ -107,7 +107,7 @@ describe('a machine that belongs to somebody', () => {
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
-  it('gives memory back at once when asked to, and the chunk to others without blame', async () => {
+  it('pause --release hands the chunk to another worker without a strike', async () => {
     const other = await start('worker', 'other', [
       ...coordinator.addresses.flatMap(address => ['--peer', address]),
       '--slots',
@@ -128,7 +128,7 @@ describe('a machine that belongs to somebody', () => {
     expect(views.find(({ peer }) => peer === other.peerId)).toMatchObject({ accepted: 1 })
   })
 
-  it('stays paused over a restart', async () => {
+  it('a pause survives a restart', async () => {
     await owner.call('POST', '/v1/owner/pause', { release: false })
     await worker.stop('SIGKILL')
     worker = await start('worker', 'w', [
@@ -142,7 +142,7 @@ describe('a machine that belongs to somebody', () => {
     }, SOON)
   })
 
-  it("follows the machine and its owner's settings while it runs, each time with the reason", async () => {
+  it('the worker reacts to machine state and settings, and reports the reason', async () => {
     const becomes = async (expected: [string, string | undefined]): Promise<void> => {
       await vi.waitFor(async () => {
         expect(await state()).toEqual(expected)
@@ -185,7 +185,7 @@ describe('a machine that belongs to somebody', () => {
     }, SOON)
   })
 
-  it('has its settings checked before they are kept', async () => {
+  it('settings are validated before they are saved', async () => {
     const config = async (...args: readonly string[]): Promise<string> =>
       (
         await run(process.execPath, [
@@ -207,7 +207,6 @@ describe('a machine that belongs to somebody', () => {
   })
 })
 
-/** Processes that a node has started, and that they have started. */
 function descendants({ process: { pid } }: StartedNode): readonly number[] {
   const children = (parent: number): number[] => {
     try {
@@ -232,12 +231,12 @@ function about(pid: number, file: string): string {
   }
 }
 
-/** How many of them stand still. */
+/** Counts the node's stopped descendants. */
 function stopped(node: StartedNode): number {
   return descendants(node).filter(pid => about(pid, 'stat').includes(') T ')).length
 }
 
-/** True once the app itself runs: a runner of WebAssembly has used a tenth of a second and more since it was ready. */
+/** Whether the app itself is running: a WebAssembly runner is runnable and has used over 0.6 s of CPU. */
 function computing(node: StartedNode): boolean {
   return descendants(node).some(pid => {
     const stat = about(pid, 'stat')

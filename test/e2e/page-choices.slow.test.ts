@@ -8,7 +8,7 @@ import { localNetwork } from '../support/network.ts'
 import type { Api } from '../support/nodes.ts'
 import { compileWat, NOOP } from '../support/wasm.ts'
 
-/** Returns its name by hash, which is all that a block from a folder has. */
+/** Pushes a block and returns its hash reference, the only name of an unregistered block. */
 async function push(api: Api, about: object, register: boolean): Promise<string> {
   const manifest = { version: '1.0', platform: 'wasm', entrypoint: 'a.wasm', ...about }
   const files = [{ path: 'a.wasm', ...(await api.upload(await compileWat(NOOP))) }]
@@ -16,7 +16,7 @@ async function push(api: Api, about: object, register: boolean): Promise<string>
   return `sha256:${hash}`
 }
 
-/** Closes the network too when it is closed. */
+/** Opens the dashboard as the owner. `close` also closes the network. */
 async function ownersPage(dir: string, closeNetwork: () => Promise<unknown>) {
   const browser = await openBrowser()
   const { page } = await openPage(browser)
@@ -28,7 +28,7 @@ async function ownersPage(dir: string, closeNetwork: () => Promise<unknown>) {
   return { page, close }
 }
 
-describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names a member has taken", () => {
+describe.skipIf(!hasBrowser)('a private job whose block names a member has squatted', () => {
   let page: Page
   let [id, assembler] = ['', '']
 
@@ -56,7 +56,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
 
   const go = async (path: string): Promise<unknown> => await page.goto(new URL(path, page.url()).href)
 
-  /** The job that the form sends. */
+  /** Saves a draft and returns the request body. */
   async function saved(): Promise<unknown> {
     const sent = page.waitForRequest(request => request.method() === 'POST' && request.url().endsWith('/jobs'))
     await page.getByRole('button', { name: 'Save as draft' }).click()
@@ -68,12 +68,12 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     await page.getByRole('option', { name: /fast/ }).click()
   }
 
-  it('has the same engine when it is made again', async () => {
+  it('keeps its engines when copied', async () => {
     await go(`/new?like=${id}`)
     expect(await saved()).toMatchObject({ partitioner: 'passthrough', assembler })
   })
 
-  it("is offered the member's app for a retry only under their name", async () => {
+  it("labels the member's app with its owner in the retry dialog", async () => {
     await go(`/jobs/${id}`)
     await page.getByRole('button', { name: 'Retry what failed' }).click()
     await page.getByRole('dialog').locator('input').first().click()
@@ -86,7 +86,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'private' } })
   })
 
-  it('stays with proven machines when a template is chosen', async () => {
+  it('keeps trust "verified" when a template is chosen', async () => {
     await go('/new')
     await page.getByText('Name and limits').click()
     await page.getByLabel('Who may run it').first().click()
@@ -104,7 +104,7 @@ describe.skipIf(!hasBrowser)("a private job of the owner's folders, whose names 
   })
 })
 
-describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", () => {
+describe.skipIf(!hasBrowser)('an untrusted directory uploaded in the dashboard', () => {
   let page: Page
   let owner: Api
 
@@ -122,13 +122,13 @@ describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", 
     await owner.call('GET', '/v1/dev/engines')
   ]
 
-  /** Returns the question, if one comes before it is there. */
+  /** Uploads a block and returns the confirmation dialog, if any. */
   async function drop(name: string, about: object): Promise<Dialog | undefined> {
     const manifest = { name, version: '2.0', platform: 'python-wasm', ...about }
     const dir = await folder({ [`${name}/manifest.json`]: manifest, [`${name}/app/main.py`]: '' })
     await page.goto(new URL('/apps', page.url()).href)
     const asked = new Promise<Dialog>(resolve => page.removeAllListeners('dialog').once('dialog', resolve))
-    // it may not return before the question is answered
+    // Not awaited: it may block until the dialog is answered.
     page
       .getByLabel('Folder of an app or engine', { exact: true })
       .setInputFiles(join(dir, name))
@@ -143,7 +143,7 @@ describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", 
     [{ name: 'mine' }, 'has the name of mine'],
     [{ platform: 'docker', image: 'ours:1' }, 'the image ours:1'],
     [{ platform: 'host', type: 'partitioner' }, "the machine's programs"]
-  ])('is not taken without a yes where its manifest has %j', async (about, why) => {
+  ])('requires approval if its manifest has %j', async (about, why) => {
     const before = await blocks()
     const question = await drop('theirs', about)
     expect(question?.message()).toContain(why)
@@ -151,18 +151,18 @@ describe.skipIf(!hasBrowser)("a stranger's folder that is dropped on the page", 
     expect(await blocks()).toEqual(before)
   })
 
-  it('is taken after a yes', async () => {
+  it('is pushed after approval', async () => {
     await (await drop('trusted', { secrets: ['aws'] }))?.accept()
     await page.getByRole('link', { name: 'Run trusted@2.0' }).waitFor()
   })
 
-  it('is taken unasked where it asks for nothing, and shows its name', async () => {
+  it('needs no approval if it requests no capabilities and is named after its app', async () => {
     expect(await drop('mine', {})).toBeUndefined()
   })
 })
 
 it.skipIf(!hasBrowser)(
-  'the page asks before a folder or a person goes to a cluster that was started without isolation',
+  'the dashboard prompts before adding an app or user to an unsandboxed cluster',
   async () => {
     const app = await folder({
       'manifest.json': { name: 'theirs', version: '1.0', platform: 'python-wasm' },
@@ -170,7 +170,7 @@ it.skipIf(!hasBrowser)(
     })
     const browser = await openBrowser()
     onTestFinished(async () => await browser.close())
-    // there is no bubblewrap, and what other tests found out about this machine is forgotten
+    // Hide bubblewrap and clear the cached detection result.
     vi.resetModules()
     const { clusterDown, clusterUp } = await import('../../src/cluster/cluster.ts')
     vi.stubEnv('PATH', await folder())
@@ -182,7 +182,7 @@ it.skipIf(!hasBrowser)(
     const drop = async (): Promise<Dialog> => {
       await page.goto(new URL('/apps', page.url()).href)
       const asked = page.waitForEvent('dialog')
-      // it may not return before the question is answered
+      // Not awaited: it may block until the dialog is answered.
       page
         .getByLabel('Folder of an app or engine', { exact: true })
         .setInputFiles(app)
@@ -207,7 +207,7 @@ it.skipIf(!hasBrowser)(
 )
 
 it.skipIf(!hasBrowser)(
-  'the page says of no stranger that it has joined, whatever it calls itself',
+  'the dashboard does not report an untrusted worker as joined',
   async () => {
     const { api, dir, addWorker, close } = await localNetwork(0)
     const { page, close: closeAll } = await ownersPage(dir, close)
@@ -224,18 +224,15 @@ it.skipIf(!hasBrowser)(
   300_000
 )
 
-it.runIf(hasBrowser && FULL)(
-  'a test signs in also where the browser has dropped its first load of scripts',
-  async () => {
-    const { dir, close } = await localNetwork(0)
-    onTestFinished(close)
-    const browser = await openBrowser()
-    onTestFinished(async () => await browser.close())
-    const { page } = await openPage(browser)
-    let loads = 0
-    page.on('domcontentloaded', () => loads++)
-    await page.route('**/*.js', async route => await (loads === 0 ? route.abort() : route.continue()))
-    await signIn(page, join(dir, 'coordinator'))
-    expect(loads).toBeGreaterThan(1)
-  }
-)
+it.runIf(hasBrowser && FULL)('signIn retries after a failed script load', async () => {
+  const { dir, close } = await localNetwork(0)
+  onTestFinished(close)
+  const browser = await openBrowser()
+  onTestFinished(async () => await browser.close())
+  const { page } = await openPage(browser)
+  let loads = 0
+  page.on('domcontentloaded', () => loads++)
+  await page.route('**/*.js', async route => await (loads === 0 ? route.abort() : route.continue()))
+  await signIn(page, join(dir, 'coordinator'))
+  expect(loads).toBeGreaterThan(1)
+})

@@ -14,18 +14,18 @@ import { pushPython } from '../support/push.ts'
 import { folder } from '../support/folder.ts'
 import { treeOf } from '../support/tree.ts'
 
-/** One of them is an error in every ten. */
+/** Every tenth line is an error. */
 const LINES = Array.from({ length: 4000 }, (_, i) => `${i} ${i % 10 === 0 ? 'error' : 'fine'}\n`).join('')
 
-/** The journeys go by keyboard alone. */
-describe.skipIf(!hasBrowser)('the page', () => {
+/** The main workflows use only the keyboard. */
+describe.skipIf(!hasBrowser)('the dashboard', () => {
   let network: LocalNetwork
   let worker: WorkerNode
   let browser: Browser
   let [coordinator, lent] = ['', '']
   let troubles: readonly string[] = []
 
-  /** A page of this node, signed in. */
+  /** Opens a node's dashboard and signs in. */
   async function open(dataDir: string): Promise<Page> {
     const opened = await openPage(browser)
     troubles = opened.troubles
@@ -48,13 +48,13 @@ describe.skipIf(!hasBrowser)('the page', () => {
       allowProcessIsolation: true,
       ownerSettings: { profile: 'always' }
     })
-    // the coordinator knows it once it is connected
+    // Fails until the worker has connected.
     const own = `/v1/computing/machines/${worker.peerId}/own`
     await vi.waitFor(async () => await askNode(coordinator, 'PUT', own), { timeout: 60_000, interval: 200 })
     browser = await openBrowser()
   }, 300_000)
   afterEach(async () => {
-    // pages follow their node as long as they are open
+    // Open pages keep streaming from their node.
     await Promise.all(browser.contexts().map(async context => await context.close()))
     expect(troubles).toEqual([])
   })
@@ -64,7 +64,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await network.close()
   })
 
-  it('shows a join code that ends after an hour, as it cannot be taken back', async () => {
+  it('limits a join code to one hour, since it cannot be revoked', async () => {
     const page = await open(coordinator)
     const answer = page.waitForResponse(/join-codes$/)
     await page.getByRole('button', { name: 'Add a machine' }).first().click()
@@ -95,7 +95,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
   })
 
   it.each(['/new?like=../content/', '/jobs/..%5Ccontent%5C'])(
-    'takes no file for a job, which would have it send keys elsewhere: %s',
+    'does not load a blob as a job through path traversal: %s',
     async address => {
       const { page } = await openPage(browser)
       await signIn(page, coordinator)
@@ -125,7 +125,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     }
   )
 
-  it.runIf(FULL)('leads from a link to the picture of the sample job', async () => {
+  it.runIf(FULL)('runs the sample job and shows its image', async () => {
     const page = await open(coordinator)
     await page.getByText('1 machine ready').waitFor()
     await enter(page, 'Jobs')
@@ -140,7 +140,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(page.url()).toMatch(/\/jobs\/j-\w+$/)
   })
 
-  it('runs a command on a file, shows why a chunk failed, and retries only that one with a mended command', async () => {
+  it('shows why a chunk failed, and retries only that chunk with a fixed command', async () => {
     const page = await open(coordinator)
     await enter(page, 'New job')
     await tabTo(page, 'Command')
@@ -157,7 +157,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await page.keyboard.press('Escape')
     await page.getByRole('dialog').waitFor({ state: 'hidden' })
     await enter(page, 'Retry what failed')
-    // the dialog begins with the command
+    // The command field has the initial focus.
     await page.getByRole('dialog').getByLabel('Command').and(page.locator(':focus')).waitFor()
     await page.keyboard.press('ControlOrMeta+A')
     await page.keyboard.type('grep -c error')
@@ -187,7 +187,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(treeOf(cwd)).toEqual({ 'a.txt': 'a', 'a.up': 'A' })
   })
 
-  it.runIf(SLOW)('keeps its secret from the script of a picture that is opened in a tab of its own', async () => {
+  it.runIf(SLOW)('hides the session secret from scripts in an SVG opened in a new tab', async () => {
     const page = await open(coordinator)
     const script = 'try { window.found = localStorage["nightshift-proof"] } catch {}'
     const svg = `<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"><script>${script}</script></svg>`
@@ -202,7 +202,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(await tab.evaluate('window.found')).toBeUndefined()
   })
 
-  it('lets the owner of a machine pause it, choose its hours, and see what it does', async () => {
+  it('lets an owner pause a worker and edit its schedule and limits', async () => {
     const page = await open(lent)
     await page.getByText('It is ready, and waits for work.').first().waitFor()
     await page.getByText(/^[\d.]+ of [\d.]+ cores? allowed$/).waitFor()
@@ -229,14 +229,14 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(await barriers(page)).toEqual([])
     await page.getByLabel('Never run these apps').fill('miner* ')
     const read = async () => (await askNode<{ settings: object }>(lent, 'GET', '/v1/owner/settings')).settings
-    // as "config set" does while the page is open
+    // Simulate a concurrent "config set".
     await askNode(lent, 'PUT', '/v1/owner/settings', { ...(await read()), gpu: 'never' })
     await page.getByRole('button', { name: 'Keep these limits' }).click()
     await page.getByText('These limits are in force').waitFor()
     expect(await read()).toMatchObject({ gpu: 'never', apps: { deny: ['miner*'] } })
   })
 
-  it.runIf(SLOW)('gives a machine no more work until it is taken back, and new ByteChips by a coupon', async () => {
+  it.runIf(SLOW)('dismisses and reinstates a worker, and redeems a coupon', async () => {
     const page = await open(coordinator)
     await page.goto(new URL(`/machines/${worker.peerId}`, page.url()).href)
     await page.getByRole('button', { name: 'More' }).click()
@@ -254,7 +254,7 @@ describe.skipIf(!hasBrowser)('the page', () => {
     await page.getByText('1,100 BYC').waitFor()
   })
 
-  it.runIf(FULL)('has no barriers on any page, in light and dark', async () => {
+  it.runIf(FULL)('has no accessibility violations in light or dark mode', async () => {
     const page = await open(coordinator)
     const { data } = await askNode<{ data: readonly { id: string }[] }>(coordinator, 'GET', '/v1/computing/jobs')
     const found: string[] = []
@@ -277,37 +277,34 @@ describe.skipIf(!hasBrowser)('the page', () => {
     expect(found).toEqual([])
   })
 
-  it.runIf(SLOW)(
-    'adds a person with a limit, whose key opens the page for them, and says what machine is missing',
-    async () => {
-      const page = await open(coordinator)
-      await enter(page, 'People')
-      await enter(page, 'Add a person')
-      await page.getByRole('dialog').getByLabel('Name').and(page.locator(':focus')).waitFor()
-      await page.keyboard.type('Ada Lovelace')
-      await page.keyboard.press('Enter')
-      const key = await page.getByText(/^ns_[\w-]+$/).innerText()
-      const { page: hers } = await openPage(browser)
-      await hers.goto(new URL('/', page.url()).href)
-      await hers.getByText('Or use an API key').waitFor()
-      // a link also works in the tab that asks to sign in
-      await signIn(hers, coordinator)
-      await enter(hers, 'Sign out')
-      await tabTo(hers, 'Or use an API key')
-      await hers.keyboard.type(key)
-      await hers.keyboard.press('Enter')
-      await hers.getByText('Ada Lovelace').waitFor()
-      await hers.goto(new URL('/people', page.url()).href)
-      await hers.getByText('You have no right to see this').waitFor()
-      await worker.close({ drain: false })
-      await enter(page, 'Done')
-      await enter(page, 'Home')
-      await page.getByText(/ is missing$/).waitFor()
-    }
-  )
+  it.runIf(SLOW)('adds a member who signs in by API key, and reports a missing machine', async () => {
+    const page = await open(coordinator)
+    await enter(page, 'People')
+    await enter(page, 'Add a person')
+    await page.getByRole('dialog').getByLabel('Name').and(page.locator(':focus')).waitFor()
+    await page.keyboard.type('Ada Lovelace')
+    await page.keyboard.press('Enter')
+    const key = await page.getByText(/^ns_[\w-]+$/).innerText()
+    const { page: hers } = await openPage(browser)
+    await hers.goto(new URL('/', page.url()).href)
+    await hers.getByText('Or use an API key').waitFor()
+    // A sign-in URL also works in a tab that shows the sign-in form.
+    await signIn(hers, coordinator)
+    await enter(hers, 'Sign out')
+    await tabTo(hers, 'Or use an API key')
+    await hers.keyboard.type(key)
+    await hers.keyboard.press('Enter')
+    await hers.getByText('Ada Lovelace').waitFor()
+    await hers.goto(new URL('/people', page.url()).href)
+    await hers.getByText('You have no right to see this').waitFor()
+    await worker.close({ drain: false })
+    await enter(page, 'Done')
+    await enter(page, 'Home')
+    await page.getByText(/ is missing$/).waitFor()
+  })
 
-  it("says whose a member's app is, as its name can look like one's own", async ({ task }) => {
-    // a second try finds those of the first
+  it("labels a member's app with its owner, against lookalike names", async ({ task }) => {
+    // Use fresh names on a retry.
     const tries = task.result?.retryCount ?? 0
     const [id, name] = [`mal${tries}`, `payro1l${tries}`]
     await askNode(coordinator, 'POST', '/v1/auth/users', { id })

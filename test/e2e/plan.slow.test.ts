@@ -12,7 +12,7 @@ import { compileWat, pushWasm } from '../support/wasm.ts'
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 
-describe('what a job would take, and what it took', () => {
+describe('job plan and job explain', () => {
   let dir = ''
   let api: Api
   let app = ''
@@ -70,7 +70,7 @@ describe('what a job would take, and what it took', () => {
     '2'
   ]
 
-  it('is planned with the exact number of chunks, and nothing is submitted or spent', async () => {
+  it('plans the exact chunk count without submitting', async () => {
     const { code, stdout } = await command('job', 'plan', ...job(), '--output', 'json')
     expect(code).toBe(0)
     const plan = JSON.parse(stdout) as {
@@ -94,14 +94,14 @@ describe('what a job would take, and what it took', () => {
     expect(text.stdout).toMatch(/costs .* price .* time .* failures/)
   })
 
-  it('cannot be placed among too few, says so with a remedy, and ends with 5', async () => {
+  it('exits with 5 and a remedy if there are too few workers', async () => {
     const { code, stdout } = await command('job', 'plan', ...job(), '--replicas', '3')
     expect(code).toBe(5)
     expect(stdout).toContain('TOO_FEW_WORKERS')
     expect(stdout).toContain('what to do')
   })
 
-  it('is explained afterwards: executions, prices, time and workers', async () => {
+  it("explains a finished job's executions, cost, time and workers", async () => {
     const { stdout: id } = await command('job', 'run', ...job(), '--id-only')
     await api.waitFor(id.trim(), ended, 180_000)
     const { stdout } = await command('job', 'explain', id.trim(), '--output', 'json')

@@ -6,10 +6,10 @@ const CHUNKS = 12
 const why = await whyNoNetworks()
 if (why !== undefined) console.log(`skipped, the tests of broken networks: ${why}`)
 
-describe.skipIf(why !== undefined)('a job on a network that breaks', () => {
+describe.skipIf(why !== undefined)('a job on an unreliable network', () => {
   const rig = reachRig()
 
-  it('is finished after workers were cut off from the coordinator, and came back', async () => {
+  it('completes after a partition heals', async () => {
     const { internet, start, jobs } = rig()
     await internet.host('coordinator', 2)
     for (const [index, name] of ['w1', 'w2'].entries()) await internet.hidden(name, 11 + index)
@@ -21,7 +21,7 @@ describe.skipIf(why !== undefined)('a job on a network that breaks', () => {
     await api.waitFor(id, job => job.executions >= 3, 60_000)
     await internet.link('w1', 'down')
     await internet.link('w2', 'down')
-    // neither side has closed these connections: the coordinator notices by itself that they are dead
+    // Neither side closed the connections, so the coordinator must detect that they are dead.
     await expect
       .poll(async () => ((await api.call('GET', '/v1/computing/status')) as { workers: number }).workers, {
         timeout: 90_000
@@ -32,7 +32,7 @@ describe.skipIf(why !== undefined)('a job on a network that breaks', () => {
     await jobs.expectRight(api, id, CHUNKS)
   }, 240_000)
 
-  it('is finished although the coordinator moved to another address, where workers find it through the peer both know, itself away for a while', async () => {
+  it('completes after the bootstrap peer restarts and the coordinator changes address', async () => {
     const { internet, start, jobs } = rig()
     await internet.host('bootstrap', 2)
     await internet.host('coordinator', 3)

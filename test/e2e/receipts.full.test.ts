@@ -70,7 +70,7 @@ describe('receipts of real nodes', () => {
     return node
   }
 
-  it('prove what a job with a liar in it came to, after its coordinator died while it made the receipt', async () => {
+  it('verify despite a malicious worker and a coordinator crash, and expose tampering', async () => {
     const first = await start('coordinator', 'coordinator', [], { NIGHTSHIFT_CRASH: 'receipt-made:decided' })
     const port = /\/tcp\/(\d+)/.exec(first.addresses[0] ?? '')?.[1] ?? ''
     const peer = ['--peer', first.addresses[0] ?? '', '--slots', '1', '--allow-process-isolation']

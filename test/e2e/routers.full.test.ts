@@ -8,7 +8,7 @@ const CHUNKS = 4
 const why = await whyNoNetworks()
 if (why !== undefined) console.log(`skipped, the tests of routers and relays: ${why}`)
 
-describe.skipIf(why !== undefined)('nodes behind routers', () => {
+describe.skipIf(why !== undefined)('nodes behind NAT', () => {
   const rig = reachRig()
 
   async function reach(api: Api, expected: object): Promise<Reachability> {
@@ -25,7 +25,7 @@ describe.skipIf(why !== undefined)('nodes behind routers', () => {
     return found ?? expect.fail('unreachable')
   }
 
-  it('work for a coordinator that is behind one too, by way of a relay, and know what they can be dialled at', async () => {
+  it('run a job through a relay and report their reachability', async () => {
     const { internet, start, jobs } = rig()
     await internet.host('relay', 2)
     for (const [index, name] of ['home', 'w1', 'w2'].entries()) await internet.hidden(name, 11 + index)
@@ -46,11 +46,11 @@ describe.skipIf(why !== undefined)('nodes behind routers', () => {
       ])
     )
     await reach(await internet.api('relay', relay.dataDir), { dialable: true })
-    // all they know is the relay: where the coordinator is they learn from the DHT
+    // Workers know only the relay, and find the coordinator through the DHT.
     await Promise.all(['w1', 'w2'].map(async name => await start('worker', name, dial)))
     const id = await jobs.submit(api, CHUNKS)
     await jobs.expectRight(api, id ?? '', CHUNKS)
-    // through a relay nothing shows that they are of two hosts, so they cannot confirm each other
+    // A relay hides their addresses, so they count as one host and cannot verify each other.
     await api.call('PUT', `/v1/computing/machines/${relay.peerId}/dismissed`)
     const next = await jobs.submit(api, CHUNKS)
     await api.waitFor(next ?? '', job => JSON.stringify(job).includes('all that come through relays'), 60_000)

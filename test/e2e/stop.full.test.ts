@@ -5,10 +5,9 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type CrashRig, crashRig } from '../support/crash.ts'
 import { Api, type StartedNode } from '../support/nodes.ts'
 
-/** Chunks of a job here. */
 const CHUNKS = 4
 
-describe('a node that is asked to stop in the middle of a job', () => {
+describe('SIGTERM during a job', () => {
   let rig: CrashRig
   beforeEach(async () => {
     rig = await crashRig()
@@ -39,7 +38,7 @@ describe('a node that is asked to stop in the middle of a job', () => {
     return { coordinator, workers, api, id, dial }
   }
 
-  it('finishes what it runs as a worker, and others do the rest', async () => {
+  it('a worker drains, and others finish the job', async () => {
     const {
       workers: [w1],
       api,
@@ -52,7 +51,7 @@ describe('a node that is asked to stop in the middle of a job', () => {
     await rig.expectRight(api, id, CHUNKS)
   })
 
-  it('drops what it runs as a worker at the second signal, and comes back without harm', async () => {
+  it('a worker aborts its tasks on the second signal and restarts cleanly', async () => {
     const {
       workers: [w1],
       api,
@@ -71,14 +70,14 @@ describe('a node that is asked to stop in the middle of a job', () => {
     await rig.expectRight(api, id, CHUNKS)
   })
 
-  it('ends within the time it says as a worker, however long its task takes', async () => {
+  it('a worker exits at its announced drain timeout', async () => {
     const {
       workers: [w1],
       api,
       id,
       dial
     } = await begin('120000')
-    // what it was leased is in its own file once the lease has reached it
+    // The lease shows in wallet.json once the worker has received it.
     const leased = async (): Promise<string | undefined> =>
       (
         JSON.parse(await readFile(join(w1?.dataDir ?? '', 'wallet.json'), 'utf8')) as {
@@ -100,7 +99,7 @@ describe('a node that is asked to stop in the middle of a job', () => {
     await rig.expectRight(api, id, CHUNKS)
   }, 240_000)
 
-  it('loses nothing as a coordinator, whether it was asked once or twice', async () => {
+  it('a coordinator loses nothing, even when signalled twice', async () => {
     const { coordinator, id } = await begin('500')
     const gone = once(coordinator.process, 'exit')
     coordinator.process.kill('SIGTERM')

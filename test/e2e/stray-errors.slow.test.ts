@@ -2,7 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { folder } from '../support/folder.ts'
 import { Api, startNode } from '../support/nodes.ts'
 
-it('a node outlives what a library throws where nothing catches it, and says so', async () => {
+it('a node logs and survives uncaught library errors', async () => {
   const dir = await folder({
     'library.mjs': `process.on('SIGUSR2', () => { Promise.reject(new Error('later')); throw new Error('at once') })`
   })
@@ -13,10 +13,10 @@ it('a node outlives what a library throws where nothing catches it, and says so'
   expect((await (await Api.of(node.dataDir)).request('GET', '/v1/computing/status')).status).toBe(200)
 })
 
-it('what a library prints goes through the log, whose rate is bounded', async () => {
+it('library console output goes through the rate-limited log', async () => {
   const node = await startNode('coordinator', `${await folder({})}/data`, [])
   onTestFinished(async () => await node.stop())
-  // the library for S3 prints an address that it cannot read, twice for each request
+  // The S3 SDK prints an unparsable URL twice per request.
   const dataSource = { dataSourceDescriptor: 's3', params: { bucketName: 'xn--a' } }
   await (await Api.of(node.dataDir)).request('POST', '/v1/computing/datasource/test', { dataSource })
   await vi.waitFor(() => expect(node.log()).toContain('Failed to construct URL'))

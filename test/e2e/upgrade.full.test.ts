@@ -23,7 +23,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true })
 })
 
-it('nodes go on with a job when the files of their installation are gone', async () => {
+it('nodes keep running jobs after their installation is deleted', async () => {
   const installed = join(folder, 'installed')
   await install(installed)
   const main = join(installed, 'dist/cli/main.js')
@@ -54,7 +54,7 @@ it('nodes go on with a job when the files of their installation are gone', async
   }
 })
 
-/** An installation of its own, whose libraries are links except those that run in sandboxes. */
+/** Copies the installation. Dependencies are symlinked, except those that run in sandboxes. */
 async function install(folder: string): Promise<void> {
   const libraries = join(folder, 'node_modules')
   await mkdir(libraries, { recursive: true })

@@ -35,7 +35,7 @@ open(os.environ['TASK_RESULTS_DIR'] + '/done', 'w').write('yes')
     return JSON.parse(stdout) as Up
   }
 
-  it('outlives the coordinator, and has the result in the end', async () => {
+  it('survives a coordinator restart and fetches the result', async () => {
     const { coordinator } = await up('--workers', '2')
     const run = folder.start([...RUN, 'result'])
     const ended = endOf(run)
@@ -49,7 +49,7 @@ open(os.environ['TASK_RESULTS_DIR'] + '/done', 'w').write('yes')
     expect((await readdir(join(folder.dir, 'result'))).length).toBeGreaterThan(0)
   })
 
-  it('does not end with 0 when there is no result, and says how to come back to the job', async () => {
+  it('exits nonzero without a result, and prints how to reattach', async () => {
     const run = folder.start([...RUN, 'later'])
     const ended = endOf(run)
     await said(run, 'running')
@@ -59,7 +59,7 @@ open(os.environ['TASK_RESULTS_DIR'] + '/done', 'w').write('yes')
     const id = /j-[a-z2-7]{16}/.exec(stdout)?.[0] ?? ''
     expect(stderr).toContain(`nightshift job wait ${id} --out later`)
 
-    // the cluster forgets nothing when it is stopped
+    // Jobs survive a cluster stop.
     expect((await folder.run(['cluster', 'stop'])).code).toBe(0)
     expect(await folder.processes()).toEqual([])
     await up()

@@ -6,7 +6,6 @@ import { type CrashRig, crashRig } from '../support/crash.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
 import { Api } from '../support/nodes.ts'
 
-/** Chunks of a job here. */
 const CHUNKS = 4
 
 interface Account {
@@ -15,7 +14,7 @@ interface Account {
   readonly exposure: string
 }
 
-describe('a worker whose disk lies', () => {
+describe('a worker with corrupt data', () => {
   let rig: CrashRig
   beforeEach(async () => {
     rig = await crashRig()
@@ -27,7 +26,7 @@ describe('a worker whose disk lies', () => {
   const account = async (data: string): Promise<Account | undefined> =>
     (JSON.parse(await readFile(join(data, 'wallet.json'), 'utf8')) as { coordinators: Account[] }).coordinators[0]
 
-  it('says so and takes no work; repaired from its mirror it has every receipt, and works on', async () => {
+  it('refuses to start, and resumes with all receipts after repair from its mirror', async () => {
     const coordinator = await rig.start('coordinator', 'c')
     const flags = [...coordinator.addresses.flatMap(address => ['--peer', address]), '--slots', '1']
     const w1 = await rig.start('worker', 'w1', flags)

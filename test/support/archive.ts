@@ -1,6 +1,6 @@
 import type { JournalArchive } from '../../src/model/services.ts'
 
-/** An archive in memory, with the promises of the one on disk. */
+/** In-memory journal archive with the same contract as the on-disk one. */
 export class MemoryArchive implements JournalArchive {
   readonly #pieces = new Map<number, readonly string[]>()
 

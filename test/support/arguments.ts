@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 
-/** The arguments of all processes of this machine that contain a text, as every user of it can read them. */
+/** Command lines that contain `text`. Any local user can read them. */
 export function argumentsWith(text: string): readonly string[] {
   return readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
@@ -8,7 +8,7 @@ export function argumentsWith(text: string): readonly string[] {
       try {
         return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
       } catch {
-        // it has ended
+        // The process has exited.
         return ''
       }
     })

@@ -4,10 +4,10 @@ import { join } from 'node:path'
 
 /** The last file that a build writes. */
 const BUILT = 'dist/licenses.txt'
-/** What a build reads, without what it writes. */
+/** Build inputs, excluding generated files. */
 const SOURCE = /(?<!^protocol.(control|blob))\.ts$|\.(proto|tsx|css|html)$/
 
-/** Builds the program before the first test, unless that was done since its last change: many tests start it. */
+/** Rebuilds dist/ if it is stale, since many tests run the built CLI. */
 export default function buildWhenChanged(): void {
   const built = statSync(BUILT, { throwIfNoEntry: false })?.mtimeMs ?? 0
   const files = readdirSync('src', { recursive: true, encoding: 'utf8' })

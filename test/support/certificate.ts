@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 
-/** A private key and its certificate for 127.0.0.1, which no authority has signed, as PEM. */
+/** A private key and self-signed certificate for 127.0.0.1, as PEM. */
 export function ownCertificate(): string {
   const kind = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-keyout', '-']
   const subject = ['-subj', '/CN=nightshift', '-addext', 'subjectAltName=IP:127.0.0.1']

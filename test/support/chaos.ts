@@ -9,7 +9,7 @@ import { HASHER } from './hasher.ts'
 import { compileWat } from './wasm.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
-/** A chunk takes a tenth of a second or so: faults find the job still running. */
+/** About 0.1 s per chunk, so that faults hit while the job is running. */
 const CHUNK_BYTES = 150_000
 
 export type JsonReport = ChaosReport & { readonly verdict: ChaosVerdict }
@@ -17,15 +17,15 @@ export type JsonReport = ChaosReport & { readonly verdict: ChaosVerdict }
 export interface ChaosRig {
   readonly dir: string
   readonly start: (...args: readonly string[]) => ChildProcess
-  /** Runs `cluster chaos` with the hasher on so many chunks to its end. */
+  /** Runs `cluster chaos` with the hasher app to completion. */
   readonly run: (
     chunks: number,
     ...args: readonly string[]
   ) => Promise<{ readonly code: number | null; readonly report: JsonReport; readonly stderr: string }>
   readonly job: (chunks: number) => Promise<readonly string[]>
-  /** Processes that work below this rig's folder. */
+  /** Processes whose arguments mention the rig's directory. */
   readonly processes: () => Promise<readonly number[]>
-  /** What is left of clusters and of files. */
+  /** Entries left in the rig's TMPDIR. */
   readonly leftovers: () => Promise<readonly string[]>
   readonly close: () => Promise<void>
 }

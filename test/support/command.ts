@@ -13,7 +13,7 @@ export interface Ran {
   readonly stderr: string
 }
 
-/** Runs the built command to its end. */
+/** Runs the built CLI to completion. */
 export async function nightshift(...args: readonly string[]): Promise<Ran> {
   return await new Promise(resolve => {
     execFile(process.execPath, [MAIN, ...args], { env: { ...process.env, NO_COLOR: '1' } }, (error, stdout, stderr) => {
@@ -22,7 +22,7 @@ export async function nightshift(...args: readonly string[]): Promise<Ran> {
   })
 }
 
-/** A folder in which a user works with the built command, with data folders and temporary files of its own. */
+/** A working directory for the built CLI, with private data, config and temp directories. */
 export class CommandFolder {
   readonly dir: string
   readonly #env: NodeJS.ProcessEnv
@@ -55,7 +55,7 @@ export class CommandFolder {
     return spawn(process.execPath, [MAIN, ...args], { cwd: this.dir, env: this.#env, stdio: ['pipe', 'pipe', 'pipe'] })
   }
 
-  /** Runs it with its output in this file, as on a disk that takes only so much of each file. */
+  /** Runs with stdout redirected to `out`, under a file size limit that simulates a full disk. */
   async runWithLittleRoom(args: readonly string[], out: string, roomKiB = 16): Promise<Ended> {
     const words = ['-c', `ulimit -f ${roomKiB}; exec "$@" >"$0"`, out, process.execPath, MAIN, ...args]
     return await endOf(spawn('bash', words, { cwd: this.dir, env: this.#env }))
@@ -67,7 +67,7 @@ export class CommandFolder {
     return await endOf(command)
   }
 
-  /** Nodes that work below this folder. */
+  /** Pids of the nodes that use this directory. */
   async processes(): Promise<number[]> {
     const pids = (await readdir('/proc')).filter(name => /^\d+$/.test(name)).map(Number)
     const found = await Promise.all(
@@ -86,7 +86,7 @@ export interface Ended {
   readonly stderr: string
 }
 
-/** What a started command prints until it ends. */
+/** Collects a process's output and exit code. */
 export async function endOf(command: ChildProcess): Promise<Ended> {
   let stdout = ''
   let stderr = ''
@@ -100,7 +100,7 @@ export async function endOf(command: ChildProcess): Promise<Ended> {
   return { code, stdout, stderr }
 }
 
-/** Resolves when a command has said something on stderr. */
+/** Resolves once `text` appears on stderr. */
 export async function said(command: ChildProcess, text: string): Promise<void> {
   let heard = ''
   await new Promise<void>((resolve, reject) => {

@@ -3,7 +3,7 @@ import type { LocalNetwork } from './network.ts'
 import { ended } from './nodes.ts'
 import { type PushOptions, pushPython } from './push.ts'
 
-/** What a block sees: its variables, what lies in each folder they name, and whether it may write there. */
+/** Reports a block's environment variables, and the contents and writability of the directories they name. */
 const LOOK = `
 import json, os, sys
 DIRECTORIES = ['SOURCE_DIR', 'CHUNKS_DIR', 'TASK_DIR', 'TASK_RESULTS_DIR', 'OUTPUT_DIR']
@@ -101,7 +101,7 @@ export function contractSuite({ open, blocks, allowWasm }: ContractOptions): voi
 
   const placed = (chunk: number): any => JSON.parse(report.contents[`same_${chunk}.json`] as string)
 
-  it('gives the partitioner its source, its parameters and a folder for chunks', () => {
+  it('gives the partitioner its source, parameters and chunk directory', () => {
     const { partitioner } = placed(0).given
     expect(partitioner.directories).toEqual({ SOURCE_DIR: ['deep/two.txt', 'one.txt'], CHUNKS_DIR: [] })
     expect(JSON.parse(partitioner.env.PARTITIONER_PARAMS as string)).toEqual({ from: 'test' })
@@ -126,7 +126,7 @@ export function contractSuite({ open, blocks, allowWasm }: ContractOptions): voi
     expect(app.cwd).toEqual(['main.py'])
   })
 
-  it('gives the assembler all results flat, what two tasks both wrote renamed, and an index of both ways', () => {
+  it('gives the assembler flattened results, with collisions renamed and a two-way index', () => {
     expect(report.assembler.directories).toEqual({
       TASK_RESULTS_DIR: [
         'same_0.json',
@@ -145,13 +145,13 @@ export function contractSuite({ open, blocks, allowWasm }: ContractOptions): voi
     expect(report.assembler.env.CHUNK_COUNT).toBe('3')
   })
 
-  it('keeps what the app printed', async () => {
+  it("captures the app's output", async () => {
     const text = (await network.api.call('GET', `/v1/computing/jobs/${jobId}/logs?chunk=2`)) as string
     expect(text).toContain('hello from chunk 2')
     expect(text).not.toContain('hello from chunk 1')
   })
 
-  it("passes nothing of the node's own environment on", () => {
+  it("does not leak the node's environment", () => {
     const names = Object.keys(placed(0).app.env as object)
     expect(names).not.toContain('PATH_INFO')
     expect(names.filter(name => /TOKEN|SECRET|NPM|NODE_/.test(name))).toEqual([])

@@ -11,10 +11,7 @@ import { compileWat, pushWasm } from './wasm.ts'
 /** Chunks of a crash test's job. */
 const CHUNKS = 12
 
-/**
- * Every step of a chunk's life at which a node is killed, before and after what it decided is on disk and has been
- * said.
- */
+/** Crash points: each step of a chunk's lifecycle, after the decision, the write and the send. */
 export const COORDINATOR_POINTS = [
   'submit',
   'chunks',
@@ -45,15 +42,15 @@ export interface CrashRig {
     args?: readonly string[],
     crash?: string
   ) => Promise<StartedNode>
-  /** Submits the job; undefined when the coordinator died before it could say that it has it. */
+  /** Returns the job id, or undefined if the coordinator died before acknowledging. */
   readonly submit: (api: Api, chunks?: number) => Promise<string | undefined>
-  /** Output, ledger, and attempts that were paid: all as they must be. */
+  /** Asserts correct output, a balanced ledger and no double payment. */
   readonly expectRight: (api: Api, id: string, chunks?: number) => Promise<void>
-  /** How often an app ran to its end, by worker and chunk, from the workers' own logs. */
+  /** Successful app runs by worker and chunk, from the worker logs. */
   readonly runs: () => Map<string, number>
-  /** all that the nodes have said */
+  /** The logs of all nodes. */
   readonly logs: () => string
-  /** the end of what each node last said, for whoever wonders why a test failed */
+  /** The last log lines of each node, for diagnosing failures. */
   readonly tails: () => string
   readonly close: () => Promise<void>
 }
@@ -73,7 +70,7 @@ export async function crashRig(): Promise<CrashRig> {
         crash === undefined ? {} : { NIGHTSHIFT_CRASH: crash }
       )
       nodes.push({ node, name })
-      // it listens on a free port as well, as every node of a test does: the one that counts is that of its first start
+      // Pin the port of the first start. Test nodes also listen on an ephemeral port.
       if (role === 'coordinator' && port === '0') port = /\/tcp\/(\d+)/.exec(node.addresses[0] ?? '')?.[1] ?? port
       return node
     },
@@ -119,7 +116,7 @@ export async function crashRig(): Promise<CrashRig> {
       }
       const paid = tasks.filter(task => task.state === 'SETTLED').map(task => `${task.worker} ${task.chunk}`)
       expect(new Set(paid).size, 'no worker is paid twice for a chunk').toBe(paid.length)
-      // more than two when a late copy agreed
+      // More than two if a speculative attempt also agreed.
       for (let chunk = 0; chunk < chunks; chunk++) {
         expect(
           tasks.filter(task => task.state === 'SETTLED' && task.chunk === chunk).length,
@@ -166,9 +163,7 @@ export async function crashRig(): Promise<CrashRig> {
   }
 }
 
-/**
- * Runs a job during which a node dies at a point and is started again; everything must end as if nothing had happened.
- */
+/** Kills a node at a crash point, restarts it, and asserts that the job is unaffected. */
 export async function crashAt(role: 'coordinator' | 'worker', point: string): Promise<void> {
   const rig = await crashRig()
   try {

@@ -8,7 +8,7 @@ interface Sized {
   readonly size: number
 }
 
-/** Overwrites a piece in the middle of the largest file in a folder whose name matches, as a lost page does. */
+/** Zeroes a block in the middle of the largest matching file, to simulate a lost page. */
 export async function damageLargest(folder: string, names: RegExp, bytes = 4096): Promise<void> {
   const files: Sized[] = await Promise.all(
     (await readdir(folder))
@@ -21,7 +21,7 @@ export async function damageLargest(folder: string, names: RegExp, bytes = 4096)
   await file.close()
 }
 
-/** Of a database's files. */
+/** LevelDB data files. */
 export const DATABASE_FILES = /\.(log|ldb)$/
 
 /** Hash of every file below a folder, by path. */

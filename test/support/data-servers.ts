@@ -8,7 +8,7 @@ import { delimiter, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Login } from '../../src/data/sources/locations.ts'
 
-/** where scripts/data-servers puts them */
+/** Install directory of scripts/data-servers. */
 const CACHE = resolve('node_modules/.cache/nightshift')
 
 function installed(name: string, ...places: readonly string[]): string | undefined {
@@ -16,7 +16,7 @@ function installed(name: string, ...places: readonly string[]): string | undefin
   return folders.map(folder => join(folder, name)).find(existsSync)
 }
 
-/** The programs that tests of buckets need, where they are installed. */
+/** Paths of the object store emulators, if installed. */
 export const SERVERS = {
   s3: installed('minio', 'minio/bin'),
   gcs: installed('gcp-storage-emulator', 'google/bin'),
@@ -27,7 +27,7 @@ export const WITHOUT = 'is not installed: run scripts/data-servers'
 
 export interface DataServer {
   readonly url: string
-  /** what gets in, with the address of the server */
+  /** Credentials and endpoint. */
   readonly login: Login
   readonly close: () => Promise<void>
 }
@@ -48,7 +48,7 @@ export async function startDataServer(
   const url = `http://127.0.0.1:${port}`
   switch (kind) {
     case 's3': {
-      // its buckets are the folders there
+      // MinIO treats subdirectories as buckets.
       await mkdir(join(dir, 'data'), { recursive: true })
       const login = { accessKey: 'tester', secretKey: 'a-secret-of-the-tests', params: { endpoint: url } }
       const env = { MINIO_ROOT_USER: login.accessKey, MINIO_ROOT_PASSWORD: login.secretKey, MINIO_REGION: region }
@@ -77,7 +77,7 @@ export async function freePort(): Promise<number> {
   return port
 }
 
-/** Resolves when the server answers, with what ends it. */
+/** Starts a server, waits until it responds, and returns a function that stops it. */
 async function run(
   kind: keyof typeof SERVERS,
   args: readonly string[],

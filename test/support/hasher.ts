@@ -1,7 +1,4 @@
-/**
- * An app with real work in it: it reads its chunk, a number of lines, sums their
- * bytes into a 64-bit hash over many rounds, and writes the hash as its result.
- */
+/** A CPU-bound WASI app that writes a multi-round 64-bit hash of its chunk. */
 export const HASHER = `(module
   (import "wasi_snapshot_preview1" "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
@@ -53,7 +50,7 @@ export const HASHER = `(module
       (br_if $again (i32.lt_s (local.get $fd) (i32.const 16))))
       (call $exit (i32.const 42)))))`
 
-/** What the app computes, here. */
+/** Reference implementation of `HASHER`. */
 export function reference(chunk: Uint8Array): Buffer {
   let hash = 1469598103934665603n
   for (let round = 0; round < 200; round++)

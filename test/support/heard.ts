@@ -1,7 +1,7 @@
 import { PassThrough } from 'node:stream'
 import { onTestFinished, vi } from 'vitest'
 
-/** Takes what this process writes, which is then not shown, until mocks are restored. */
+/** Redirects this process's stdout or stderr to `take` until mocks are restored. */
 export function hear(stream: 'stdout' | 'stderr', take: (text: string) => void): void {
   vi.spyOn(process[stream], 'write').mockImplementation(part => {
     take(String(part))
@@ -9,7 +9,7 @@ export function hear(stream: 'stdout' | 'stderr', take: (text: string) => void):
   })
 }
 
-/** Has the user type this at a terminal. */
+/** Simulates terminal input until the test ends. */
 export function type(text: string): void {
   const terminal = Object.assign(new PassThrough(), { isTTY: true })
   terminal.write(text)

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { onTestFinished, vi } from 'vitest'
 import { folder } from './folder.ts'
 
-/** Until the test ends, commands are logged in to a coordinator of others that gives these answers. */
+/** Logs the CLI in to a mock remote coordinator until the test ends. */
 export async function logInElsewhere(answerTo: (path: string) => string): Promise<void> {
   const server = createServer((request, response) => response.end(answerTo(request.url ?? '')))
   await once(server.listen(0, '127.0.0.1'), 'listening')

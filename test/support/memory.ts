@@ -2,15 +2,15 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
-/** Whether anything still keeps a value in memory. */
+/** Whether the value survives garbage collection. */
 export async function isKept(value: WeakRef<object>): Promise<boolean> {
-  // who has looked at it keeps it until the end of that turn
+  // A WeakRef keeps its target alive until the end of the current turn.
   await setImmediate()
   collectGarbage()
   return value.deref() !== undefined
 }
 
-/** What all values take that are still needed. */
+/** Live heap size after garbage collection. */
 export function heapBytes(): number {
   collectGarbage()
   return process.memoryUsage().heapUsed

@@ -10,7 +10,7 @@ import { Api } from './nodes.ts'
 const run = promisify(execFile)
 const PREFIX = 'nightshift-reach'
 
-/** Why networks cannot be made here; undefined when they can. */
+/** Why network namespaces are unavailable, or undefined if they work. */
 export async function whyNoNetworks(): Promise<string | undefined> {
   if (process.getuid?.() !== 0) return 'network namespaces need root'
   const probe = `${PREFIX}-${process.pid}-probe`
@@ -37,8 +37,8 @@ async function within(namespace: string, ...command: readonly string[]): Promise
 }
 
 /**
- * An internet of its own: one segment of public addresses, with hosts on it and routers that hide others. Links live
- * and die with their namespaces.
+ * A simulated internet: one segment of public addresses with hosts and NAT routers. Interfaces are removed with their
+ * namespaces.
  */
 export class Internet {
   readonly dir: string
@@ -63,16 +63,13 @@ export class Internet {
     }
   }
 
-  /** A host with an address of its own, `11.22.33.<last>`. */
+  /** Adds a public host at `11.22.33.<last>`. */
   async host(name: string, last: number): Promise<void> {
     await this.#namespace(name)
     await this.#plug(name, last)
   }
 
-  /**
-   * A host that can dial out and that nobody can dial: its router, at `11.22.33.<last>`, translates addresses and drops
-   * what nobody inside asked for.
-   */
+  /** Adds a host behind a NAT router at `11.22.33.<last>` that drops unsolicited traffic. */
   async hidden(name: string, last: number): Promise<void> {
     const router = `${name}-nat`
     await this.#namespace(router)
@@ -108,18 +105,18 @@ export class Internet {
     }
   }
 
-  /** Pulls a host's or a router's plug, or puts it back. */
+  /** Sets the uplink of a host, or of its router, up or down. */
   async link(name: string, state: 'up' | 'down'): Promise<void> {
     await this.#in('wan', 'ip', 'link', 'set', this.#port(name), state)
   }
 
-  /** Gives a host another address; connections from and to the old one die without a word. */
+  /** Changes a host's address. Existing connections die silently. */
   async move(name: string, last: number): Promise<void> {
     await this.#in(name, 'ip', 'addr', 'flush', 'dev', 'eth')
     await this.#in(name, 'ip', 'addr', 'add', `11.22.33.${last}/24`, 'dev', 'eth')
   }
 
-  /** The command that runs another one on a host. */
+  /** Command prefix that runs a program on a host. */
   on(name: string): readonly string[] {
     return ['ip', 'netns', 'exec', this.of(name)]
   }
@@ -165,7 +162,7 @@ export class Internet {
     return await Api.of(seen)
   }
 
-  /** Takes it all away; nodes on it must have ended. */
+  /** Removes all namespaces. Their nodes must have exited. */
   async close(): Promise<void> {
     for (const close of this.#gates) await close()
     for (const name of this.#names) await ip('netns', 'del', this.of(name))
@@ -208,7 +205,7 @@ export class Internet {
   }
 }
 
-/** Ends and removes what a test that was killed has left: its nodes have ended with it, its namespaces have not. */
+/** Removes the namespaces, processes and directories of killed test runs. */
 async function removeLeftovers(): Promise<void> {
   const names = (await ip('netns', 'list')).split('\n').map(line => line.split(' ')[0] ?? '')
   for (const name of names) {

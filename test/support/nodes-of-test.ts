@@ -6,7 +6,7 @@ import { type StartedNode, startNode } from './nodes.ts'
 
 interface NodesOfTest {
   readonly dir: string
-  /** A name stands for the same data folder, below `dir`. */
+  /** Starts a node with the data directory `dir/name`. */
   readonly start: (
     role: 'coordinator' | 'worker',
     name: string,
@@ -15,7 +15,7 @@ interface NodesOfTest {
   ) => Promise<StartedNode>
 }
 
-/** Gives each test a folder for its nodes, and kills them after it. */
+/** Gives each test a directory for its nodes, and kills them afterwards. */
 export function nodesOfEachTest(): NodesOfTest {
   let dir = ''
   let nodes: StartedNode[] = []

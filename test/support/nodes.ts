@@ -14,11 +14,11 @@ export interface StartedNode {
   readonly dataDir: string
   /** Everything the node wrote to stderr so far. */
   readonly log: () => string
-  /** Ends the node and waits until it is gone. */
+  /** Signals the node and waits for it to exit. */
   readonly stop: (signal?: NodeJS.Signals) => Promise<void>
 }
 
-/** Starts a node of the built command as a process of its own and waits until it is ready. */
+/** Spawns a node from the built CLI and waits until it is ready. */
 export async function startNode(
   role: 'coordinator' | 'worker',
   dataDir: string,
@@ -29,8 +29,8 @@ export async function startNode(
 }
 
 /**
- * The same with nothing decided of addresses and profile; `within` is a command that runs the node's own, such as one
- * that puts it into a network namespace. `main` is the program of another installation.
+ * Like `startNode`, without a default address or profile. `within` is a command prefix, e.g. to enter a network
+ * namespace. `main` selects another installation.
  */
 export async function launch(
   within: readonly string[],
@@ -83,7 +83,7 @@ export async function launch(
   }
 }
 
-/** The HTTP API of a coordinator by its data folder. */
+/** HTTP client for the node in a data directory. */
 export class Api {
   readonly #url: string
   readonly #token: string
@@ -101,7 +101,7 @@ export class Api {
     return new Api(url, token)
   }
 
-  /** The same for another user, by their key. */
+  /** A client that uses another user's API key. */
   as(key: string): Api {
     return new Api(this.#url, key)
   }
@@ -141,7 +141,7 @@ export class Api {
     return (await this.call('PUT', '/v1/computing/content', content)) as { sha256: string; size: number }
   }
 
-  /** Makes a job and runs it. */
+  /** Creates and starts a job. */
   async submit(job: object): Promise<any> {
     return (await this.call('POST', '/v1/computing/jobs', { ...job, run: true })).job.run
   }
@@ -160,7 +160,7 @@ export class Api {
     }))
   }
 
-  /** Asks for a job until `done` says so; the server's event stream would do the same. */
+  /** Polls a job until `done` returns true. */
   async waitFor(id: string, done: (job: any) => boolean, timeoutMs: number): Promise<any> {
     const end = Date.now() + timeoutMs
     for (;;) {

@@ -1,7 +1,7 @@
 import type { Store } from '../../src/model/services.ts'
 import { addWrites, entriesOf, openLevel, writeBatch } from '../../src/storage/leveldb.ts'
 
-/** A store on LevelDB alone, without checksums and mirror: to compare with, and where a test needs no more. */
+/** A bare LevelDB store without checksums or mirror, for baselines and simple tests. */
 export async function openPlainStore(dir: string): Promise<Store> {
   const level = await openLevel(dir)
   return {

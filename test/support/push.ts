@@ -8,7 +8,7 @@ export interface PushOptions {
   readonly paramsSchema?: object
   readonly manifest?: Partial<Manifest>
   readonly files?: Readonly<Record<string, string>>
-  /** gives it its tag, which `replace` takes from other code; default false */
+  /** Registers the block's tag. `replace` overwrites an existing one. Default: false. */
   readonly register?: boolean
   readonly replace?: boolean
 }

@@ -6,13 +6,13 @@ import { launch, type StartedNode } from './nodes.ts'
 
 export interface ReachRig {
   readonly internet: Internet
-  /** submits a job, and sees whether all of it is right */
+  /** Submits and verifies jobs. */
   readonly jobs: CrashRig
   /** Starts a node on a host, with its data in a folder named after the host, listening on port 4001. */
   readonly start: (role: 'coordinator' | 'worker', host: string, args?: readonly string[]) => Promise<StartedNode>
 }
 
-/** For every test an internet of its own, and nothing of it left afterwards. */
+/** Gives each test its own simulated internet, and removes it afterwards. */
 export function reachRig(): () => ReachRig {
   let rig: ReachRig | undefined
   const nodes: StartedNode[] = []

@@ -6,7 +6,7 @@ import { removeFolders } from './folder.ts'
 import { FULL } from './full.ts'
 import './wait-timeout.ts'
 
-// What a test starts writes to pipes that the test reads; a CI that forces colours means its own log.
+// Tests parse child process output, so it must not inherit the CI's forced colours.
 delete process.env.FORCE_COLOR
 
 // Node parses these certificates at every start, and only npm needs them.

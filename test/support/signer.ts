@@ -13,7 +13,7 @@ function keyOf(name: string) {
   return made
 }
 
-/** Real Ed25519 signatures for peers that are called by plain names. */
+/** An Ed25519 signer whose keys are derived from plain peer names. */
 export function namedSigner(name: string): Signer {
   return {
     self: name,

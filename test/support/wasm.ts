@@ -37,7 +37,7 @@ export async function pushWasm(api: Api, name: string, module: Uint8Array): Prom
   return `sha256:${hash}`
 }
 
-/** Submits a job of chunks that do nothing, each run once, and returns its id. */
+/** Submits a no-op job with one replica per chunk, and returns its id. */
 export async function submitNoops(api: Api, chunks: number): Promise<string> {
   const { id } = (await api.submit({
     name: 'noop',

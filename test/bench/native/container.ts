@@ -20,7 +20,7 @@ const MANIFEST = {
   determinism: 'bitwise'
 }
 
-/** A chunk whose app does nothing, in a container without an engine: all that it costs is around the app. */
+/** Measures per-task overhead with a no-op app in an engineless container. */
 export async function warmContainer(): Promise<readonly Line[]> {
   if (BUSYBOX === undefined || !existsSync(BUSYBOX))
     throw new NotMeasured('busybox is missing, "apt install busybox-static" brings it')
@@ -43,7 +43,7 @@ export async function warmContainer(): Promise<readonly Line[]> {
       atMost(
         40,
         ' ms',
-        'a warm container task without an engine: processor time of everything around the app',
+        'CPU overhead of a warm container task, no engine',
         coordinatorMs + workersMs,
         `${(coordinatorMs + workersMs).toFixed(0)} ms, ${coordinatorMs.toFixed(1)} ms of them in the coordinator`
       )

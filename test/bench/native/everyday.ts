@@ -48,7 +48,7 @@ export async function sumTable(): Promise<readonly Line[]> {
     await writePythonApp(dir, 'per-key', PER_KEY)
     await writeTable(join(dir, 'table.csv'), CSV_BYTES)
     const perKey = ['job', 'run', '--app', 'per-key', '--partitioner', 'rows', '--assembler', 'sum']
-    return await compare(folder, `a table of ${CSV_BYTES / 1e6} MB summed per key in Python`, {
+    return await compare(folder, `Python group-by sum of a ${CSV_BYTES / 1e6} MB table`, {
       parallel: `parallel -j${cores} --pipepart --block 8M --header : -a table.csv python3 per-key.py >parts.json`,
       ours: [...perKey, '--input', 'table.csv', '--out', 'totals']
     })
@@ -58,14 +58,14 @@ export async function sumTable(): Promise<readonly Line[]> {
 export async function sweepPoints(): Promise<readonly Line[]> {
   return await onCluster('parallel', async (folder, cores) => {
     await writeFile(join(folder.dir, 'point.py'), POINT)
-    return await compare(folder, `${POINTS} points of a simulation in Python`, {
+    return await compare(folder, `${POINTS}-point Python sweep`, {
       parallel: `parallel -j${cores} python3 point.py {} ::: $(seq ${POINTS}) >points.txt`,
       ours: ['map', '--', 'python3', 'point.py', '{}', ':::', ...numbers(POINTS)]
     })
   })
 }
 
-/** The same with each point in a container of its own, of the Python that Debian has. */
+/** The same sweep with one container per point, using Debian's Python. */
 export async function sweepInContainers(): Promise<readonly Line[]> {
   return await onCluster('parallel', async (folder, cores) => {
     const { dir } = folder
@@ -75,7 +75,7 @@ export async function sweepInContainers(): Promise<readonly Line[]> {
     const python = existsSync(DEBIAN_PYTHON) ? DEBIAN_PYTHON : 'python3'
     const [line] = await compare(
       folder,
-      'the same points in containers',
+      'the same sweep in containers',
       {
         parallel: `parallel -j${cores} ${python} point.py {} ::: $(seq ${POINTS}) >points.txt`,
         ours: ['map', '--image', './python', '--', 'python3', 'point.py', '{}', ':::', ...numbers(POINTS)]
@@ -91,12 +91,12 @@ export async function shrinkPictures(): Promise<readonly Line[]> {
   return await onCluster('parallel', async (folder, cores) => {
     const { dir } = folder
     await mkdir(join(dir, 'photos'))
-    // to make each by itself would take longer than what is measured
+    // Derive all images from one: generating each would take longer than the benchmark.
     await run('convert', ['-size', '1200x800', '-seed', '1', 'plasma:', 'first.png'], { cwd: dir })
     const others = `seq ${PICTURES} | parallel -j${cores} convert first.png -roll +{}+{} photos/{}.jpg`
     await run('sh', ['-c', others], { cwd: dir })
     const convert = ['convert', '{}', '-resize', '800', '{/.}.webp']
-    return await compare(folder, `${PICTURES} pictures made smaller with ImageMagick`, {
+    return await compare(folder, `${PICTURES} images resized with ImageMagick`, {
       parallel: `parallel -j${cores} ${convert.join(' ')} ::: photos/*.jpg`,
       ours: ['map', '--overwrite', 'photos/*.jpg', '--', ...convert]
     })
@@ -110,7 +110,7 @@ export async function need(program: string, debianPackage = program): Promise<vo
   })
 }
 
-/** Works in a folder with a cluster of its own, one worker for each core. Its nodes end with this process. */
+/** Runs `work` in a temporary directory with a cluster of one worker per core. The nodes exit with this process. */
 export async function onCluster<T>(
   program: string | undefined,
   work: (folder: CommandFolder, cores: number, cluster: Cluster) => Promise<T>
@@ -131,7 +131,7 @@ function numbers(count: number): readonly string[] {
   return Array.from({ length: count }, (_, i) => String(i + 1))
 }
 
-/** Each in turns, so that both meet the same neighbours; the first run of each warms it up. */
+/** Alternates the two commands so that both see the same background load. The first round is a warm-up. */
 async function compare(
   folder: CommandFolder,
   name: string,
@@ -153,8 +153,8 @@ async function compare(
     return atMost(goal, '', what, ratio, seen)
   }
   return [
-    line(`${name}, time by that of GNU parallel`, 'wallS', mostWall),
-    line('its processor time, that of the whole machine', 'cpuS', 1.2)
+    line(`${name}, wall time relative to GNU parallel`, 'wallS', mostWall),
+    line('machine-wide CPU time, same comparison', 'cpuS', 1.2)
   ]
 }
 
@@ -162,10 +162,7 @@ function best(costs: readonly Cost[]): Cost {
   return costs.reduce((a, b) => (b.wallS < a.wallS ? b : a))
 }
 
-/**
- * Time of a command. Processor time is that of the whole machine: sandboxes end with processes that have no parent left
- * to count them.
- */
+/** Times a command. CPU time is machine-wide, because orphaned sandbox processes are not charged to any parent. */
 async function costOf(start: () => ChildProcess): Promise<Cost> {
   const [before, startedAt] = [await busyS(), performance.now()]
   const { code, stderr } = await endOf(start())
@@ -175,13 +172,13 @@ async function costOf(start: () => ChildProcess): Promise<Cost> {
 
 const TICKS_PER_SECOND = 100
 
-/** Time that all processors together have worked since the machine started. */
+/** Total busy time of all CPUs since boot. */
 async function busyS(): Promise<number> {
   const [user = 0, nice = 0, system = 0] = (await readFile('/proc/stat', 'utf8')).split(/\s+/).slice(1, 4).map(Number)
   return (user + nice + system) / TICKS_PER_SECOND
 }
 
-/** An app in a folder of its name, for the Python of the machine. */
+/** Writes a host Python app to `dir/name`. */
 export async function writePythonApp(dir: string, name: string, source: string): Promise<void> {
   const manifest = {
     name,
@@ -195,7 +192,7 @@ export async function writePythonApp(dir: string, name: string, source: string):
   await writeFile(join(dir, name, 'app', 'main.py'), source)
 }
 
-/** A table of at least so many bytes. */
+/** Writes a CSV table of at least `size` bytes. */
 export async function writeTable(path: string, size: number): Promise<void> {
   const file = createWriteStream(path)
   file.write('key,name,value\n')

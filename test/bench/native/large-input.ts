@@ -18,10 +18,10 @@ with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "rows.json"), "w") as out
     json.dump({"rows": rows}, out)
 `
 
-/** So many chunks are waited for, of about thirty: what comes after them is no news. */
+/** Chunks to wait for, out of about 30. The rest add no information. */
 const CHUNKS = 8
 
-/** From the command to the first chunk that runs, and the most memory that any process had until some were done. */
+/** Measures the time to the first running chunk, and peak memory until a few chunks are done. */
 export async function largeInput(): Promise<readonly Line[]> {
   return await onCluster(undefined, async (folder, _, cluster) => {
     const { dir } = folder
@@ -48,11 +48,11 @@ export async function largeInput(): Promise<readonly Line[]> {
       atMost(
         5,
         ' s',
-        'a table of 2 GB, from the command until the first chunk runs',
+        'time to first chunk, 2 GB table',
         runsS,
         `${runsS.toFixed(1)} s: submitted at ${submittedS.toFixed(1)} s, scanned at ${scannedS.toFixed(1)} s`
       ),
-      atMost(400, ' MiB', 'memory of every process meanwhile', mib, `${mib.toFixed(0)} MiB, ${name}`)
+      atMost(400, ' MiB', 'peak memory of any process', mib, `${mib.toFixed(0)} MiB, ${name}`)
     ]
   })
 }
@@ -87,7 +87,7 @@ async function firstRun(
 
 const LOOK_MS = 200
 
-/** Notes the most memory of every process that works in a folder. */
+/** Tracks the peak RSS of every process that uses a directory. */
 class MemoryWatch {
   readonly #most = new Map<string, number>()
   readonly #stop = new AbortController()
@@ -97,7 +97,7 @@ class MemoryWatch {
     this.#watching = this.#watch(dir)
   }
 
-  /** The process that had the most. */
+  /** Stops sampling and returns the process with the highest peak. */
   async end(): Promise<{ readonly name: string; readonly mib: number }> {
     this.#stop.abort()
     await this.#watching

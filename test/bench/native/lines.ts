@@ -1,4 +1,4 @@
-/** One line of the table of goals. Without `seen` it was not measured, for the reason given. */
+/** A row of the results table. If `seen` is absent, `why` says why it was not measured. */
 export interface Line {
   readonly what: string
   readonly goal: string
@@ -7,7 +7,7 @@ export interface Line {
   readonly why?: string
 }
 
-/** A figure that must not be larger than its goal. `unit` follows both. */
+/** A row whose value must not exceed `goal`. */
 export function atMost(goal: number, unit: string, what: string, value: number, seen: string): Line {
   return { what, goal: `at most ${goal}${unit}`, seen, reached: value <= goal }
 }
@@ -16,10 +16,10 @@ export function atLeast(goal: number, unit: string, what: string, value: number,
   return { what, goal: `at least ${goal}${unit}`, seen, reached: value >= goal }
 }
 
-/** Says that something could not be measured here, and what would help. */
+/** The benchmark cannot run on this machine. The message gives the remedy. */
 export class NotMeasured extends Error {}
 
-/** A line as docs/figures.md has it. */
+/** Formats a Markdown table row for the docs. */
 export function tableLine({ what, goal, seen, reached, why }: Line): string {
   const found =
     seen === undefined ? `not measured: ${why ?? 'no reason'}` : reached === true ? seen : `${seen}, **missed**`

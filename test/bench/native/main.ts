@@ -9,60 +9,60 @@ import buildWhenChanged from '../../support/build.ts'
 import { type Line, NotMeasured, tableLine } from './lines.ts'
 
 interface Row {
-  /** said where it cannot be measured */
+  /** Label used if the row cannot be measured. */
   readonly what: string
   readonly goal: string
-  /** longest time it may take */
+  /** Timeout. */
   readonly limitS: number
   readonly measure: () => Promise<readonly Line[]>
 }
 
-/** Every row has a process of its own: what fails or hangs there costs no other row. */
+/** Each row runs in its own process, so a failure or hang does not affect the others. */
 const ROWS: Readonly<Record<string, Row>> = {
   table: {
-    what: 'a table of 150 MB summed per key in Python, against GNU parallel',
+    what: 'Python group-by sum of a 150 MB table, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 120,
     measure: async () => await (await import('./everyday.ts')).sumTable()
   },
   sweep: {
-    what: '200 points of a simulation in Python, against GNU parallel',
+    what: '200-point Python sweep, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 180,
     measure: async () => await (await import('./everyday.ts')).sweepPoints()
   },
   contained: {
-    what: 'the same points in containers',
+    what: 'the same sweep in containers',
     goal: 'at most 1.25',
     limitS: 180,
     measure: async () => await (await import('./everyday.ts')).sweepInContainers()
   },
   pictures: {
-    what: '300 pictures with ImageMagick, against GNU parallel',
+    what: '300 images resized with ImageMagick, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 180,
     measure: async () => await (await import('./everyday.ts')).shrinkPictures()
   },
   noop: {
-    what: 'chunks a second that do nothing, against Ray and Dask',
+    what: 'no-op throughput relative to Ray and Dask',
     goal: 'at least 2 and 5',
     limitS: 150,
     measure: async () => await (await import('./noop-peers.ts')).compareNoops()
   },
   container: {
-    what: 'a warm container task, everything around the app',
+    what: 'CPU overhead of a warm container task',
     goal: 'at most 40 ms',
     limitS: 120,
     measure: async () => await (await import('./container.ts')).warmContainer()
   },
   input: {
-    what: '2 GB of input, until the first chunk runs',
+    what: 'time to first chunk, 2 GB table',
     goal: 'at most 5 s',
     limitS: 180,
     measure: async () => await (await import('./large-input.ts')).largeInput()
   },
   machines: {
-    what: 'two machines against one',
+    what: 'speedup on two machines',
     goal: 'at least 1.8',
     limitS: 240,
     measure: async () => await (await import('./two-machines.ts')).twoMachines()
@@ -81,14 +81,14 @@ const ROWS: Readonly<Record<string, Row>> = {
   }
 }
 
-/** All rows together take no longer than this. */
+/** Timeout for all rows together. */
 const LIMIT_S = 20 * 60
 const PROGRAM = fileURLToPath(new URL('../main.ts', import.meta.url))
 const ALONE = '--alone'
 
 /**
- * Prints the goals for everyday work with what is seen here, as docs/figures.md has them.
- * @param wanted names of rows; default: all
+ * Prints goals and measurements for typical workloads as a Markdown table.
+ * @param wanted row names; default: all
  */
 export async function benchNative(wanted: readonly string[]): Promise<void> {
   const [first = '', name = ''] = wanted
@@ -99,11 +99,11 @@ export async function benchNative(wanted: readonly string[]): Promise<void> {
       `there is no row ${unknown}; choose of these, or name none for all: ${Object.keys(ROWS).join(', ')}`
     )
   buildWhenChanged()
-  console.log('| what | goal | seen |\n|---|---|---|')
+  console.log('| benchmark | goal | measured |\n|---|---|---|')
   const end = performance.now() + 1000 * LIMIT_S
   for (const [name, row] of Object.entries(ROWS)) {
     if (wanted.length > 0 && !wanted.includes(name)) continue
-    // rows that were asked for may use the time of the others
+    // Explicitly selected rows may use the whole time budget.
     const limitS = Math.min(wanted.length > 0 ? Infinity : row.limitS, (end - performance.now()) / 1000)
     for (const line of await measureInChild(name, row, limitS)) console.log(tableLine(line))
   }
@@ -115,7 +115,7 @@ async function measureInChild(name: string, { what, goal }: Row, limitS: number)
   const unmeasured = (why: string): readonly Line[] => [{ what, goal, why }]
   if (limitS < 1) return unmeasured(`the ${LIMIT_S / 60} minutes were over; "npm run bench native ${name}" measures it`)
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
-  // a group of its own, so that nothing it started outlives it
+  // Use a new process group so that all descendants can be killed.
   const child = fork(PROGRAM, ['native', ALONE, name], { detached: true, env: { ...process.env, TMPDIR: dir } })
   const timer = setTimeout(() => {
     endGroup(child)
@@ -143,11 +143,11 @@ function endGroup({ pid }: ChildProcess): void {
   try {
     if (pid !== undefined) process.kill(-pid, 'SIGKILL')
   } catch {
-    // all of it has ended
+    // The group has already exited.
   }
 }
 
-/** Nodes notice that the row's process is gone, and end; they may write until then. */
+/** Retries, because nodes keep writing until they notice that their parent has exited. */
 async function removeWhenLeft(dir: string): Promise<void> {
   for (let tries = 0; existsSync(dir); tries++)
     await rm(dir, { recursive: true, force: true, maxRetries: 5, retryDelay: 200 }).catch((error: unknown) => {

@@ -2,10 +2,7 @@ import { type SmallChunks, SmallCluster } from '../small-chunks.ts'
 import { atMost, type Line } from './lines.ts'
 
 const [FEW, MANY] = [10_000, 1_000_000]
-/**
- * All chunks of the large job would take half an hour. What one of them costs is seen while the job has them all, over
- * as many as the small job has.
- */
+/** The large job would take half an hour, so both jobs are measured over this range of chunks only. */
 const MEASURED = [1000, 9000] as const
 
 export async function manyChunks(): Promise<readonly Line[]> {
@@ -16,12 +13,12 @@ export async function manyChunks(): Promise<readonly Line[]> {
     const many = await cluster.run({ chunks: MANY, between: MEASURED })
     return [
       costLine(
-        'processor time of the coordinator for a chunk in a job of 1,000,000, by that in a job of 10,000; ' +
+        'coordinator CPU per chunk, 1,000,000 chunks relative to 10,000; ' +
           `over ${MEASURED[1] - MEASURED[0]} chunks of each`,
         many,
         few
       ),
-      atMost(500, ' MiB', 'its memory at the most', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
+      atMost(500, ' MiB', 'peak coordinator memory', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
     ]
   } finally {
     await cluster.close()

@@ -8,13 +8,12 @@ import { atMost, type Line } from './lines.ts'
 import { costLine } from './many-chunks.ts'
 
 const [FEW, MANY] = [10, 1000]
-/** Workers of one process. */
 const CREW = 250
 const CHUNKS = 12_000
 /** Each worker has fetched the app by then. */
 const MEASURED = [4000, 12_000] as const
 
-/** Light workers on loopback: a few finish the chunks of one job, many those of another. */
+/** Compares the coordinator's per-chunk cost with few and with many lightweight workers on loopback. */
 export async function manyWorkers(): Promise<readonly Line[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-crowd-'))
   const peers: string[] = []
@@ -37,13 +36,8 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     for (let from = FEW; from < MANY; from += CREW) await connect(from, Math.min(MANY, from + CREW))
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
-      costLine(
-        'processor time of the coordinator for a chunk with 1,000 workers connected, ' +
-          'all of them at work, by that with 10',
-        many,
-        few
-      ),
-      atMost(500, ' MiB', 'its memory at the most', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
+      costLine('coordinator CPU per chunk with 1,000 workers connected, ' + 'all busy, relative to 10', many, few),
+      atMost(500, ' MiB', 'peak coordinator memory', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
     ]
   } finally {
     await Promise.all(

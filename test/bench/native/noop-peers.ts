@@ -1,12 +1,12 @@
 import { NOOP_PEERS, noops, peerNoops } from '../noop.ts'
 import { atLeast, type Line } from './lines.ts'
 
-/** Chunks that do nothing, against the tasks of others that do nothing: two workers each, on the same cores. */
+/** Compares no-op throughput with other schedulers: two workers each, on the same cores. */
 export async function compareNoops(): Promise<readonly Line[]> {
   const ours = (await noops()).perSecond
   const lines: Line[] = []
   for (const { name, script, goal } of NOOP_PEERS) {
-    const what = `chunks a second that do nothing, by those of ${name}`
+    const what = `no-op throughput relative to ${name}`
     const theirs = await peerNoops(script)
     if (theirs === undefined)
       lines.push({

@@ -38,7 +38,7 @@ export async function twoMachines(): Promise<readonly Line[]> {
   await need('unshare', 'util-linux')
   await need('taskset', 'util-linux')
   await need('tc', 'iproute2')
-  if (process.getuid?.() !== 0) throw new NotMeasured('networks of its own need root')
+  if (process.getuid?.() !== 0) throw new NotMeasured('network namespaces need root')
   if (availableParallelism() < 2) throw new NotMeasured('two machines need two cores')
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-machines-'))
   const machines = [await Machine.start(0), await Machine.start(1)] as const
@@ -87,7 +87,7 @@ export async function twoMachines(): Promise<readonly Line[]> {
       atLeast(
         1.8,
         '',
-        'two machines of one core each, 1 Gbit/s apart: their speed by that of one',
+        'speedup on two single-core machines over 1 Gbit/s',
         alone / both,
         `${alone.toFixed(1)} s alone, ${both.toFixed(1)} s together: ${(alone / both).toFixed(2)}`
       )
@@ -104,12 +104,12 @@ export async function twoMachines(): Promise<readonly Line[]> {
 }
 
 /**
- * A network namespace without a name, and one core. The namespace is that of a process which ends with this one, and
- * then goes with its links, however this one ends.
+ * An anonymous network namespace pinned to one core. Its holder process exits with this one, so the namespace and its
+ * interfaces never leak.
  */
 class Machine {
   readonly address: string
-  /** runs a command there */
+  /** Command prefix that runs a program on this machine. */
   readonly on: readonly string[]
   readonly pid: string
   readonly #holder: ChildProcess

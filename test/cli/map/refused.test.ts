@@ -13,7 +13,7 @@ function enter(dir: string): void {
   onTestFinished(() => process.chdir(before))
 }
 
-/** What a command says as it ends with code 2. */
+/** Expects exit code 2 and returns stderr. */
 async function refusalOf(words: readonly string[]): Promise<string> {
   let told = ''
   hear('stderr', text => {
@@ -26,7 +26,7 @@ async function refusalOf(words: readonly string[]): Promise<string> {
 it.each([
   ['.env', 'a hidden file'],
   ['cat.jpg', 'a link that leaves its folder']
-])('a coordinator elsewhere does not get %s, and what an earlier call noted stays', async (name, why) => {
+])('refuses to send %s to a remote coordinator, and keeps the journal', async (name, why) => {
   await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const here = await folder({ '.env': 'KEY=1' })
   await symlink(join(await folder({ diary: 'mine' }), 'diary'), join(here, 'cat.jpg'))
@@ -37,23 +37,26 @@ it.each([
   expect((await record()).openJobs.size).toBe(1)
 })
 
-it.each(['{}', 'sh', 'urls.txt'])('addresses give no script the network and a key by a link named %s', async name => {
-  const home = await folder({
-    '.credentials': 'https://me:secret@a.example\n',
-    'cloned/get.sh': '',
-    ...(name === 'urls.txt' ? {} : { 'cloned/urls.txt': 'https://a.example/1\n' })
-  })
-  await symlink('../.credentials', join(home, 'cloned', name))
-  enter(join(home, 'cloned'))
-  await logInElsewhere(() => '{}')
-  const words = ['map', '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
-  expect(await refusalOf(words)).toContain('.credentials, which commands could send away')
-})
+it.each(['{}', 'sh', 'urls.txt'])(
+  'URL inputs do not give a script both network access and a secret symlinked as %s',
+  async name => {
+    const home = await folder({
+      '.credentials': 'https://me:secret@a.example\n',
+      'cloned/get.sh': '',
+      ...(name === 'urls.txt' ? {} : { 'cloned/urls.txt': 'https://a.example/1\n' })
+    })
+    await symlink('../.credentials', join(home, 'cloned', name))
+    enter(join(home, 'cloned'))
+    await logInElsewhere(() => '{}')
+    const words = ['map', '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
+    expect(await refusalOf(words)).toContain('.credentials, which commands could send away')
+  }
+)
 
 it.each([
   ['{.}.json', 'https://a.example/../../../.credentials.html'],
   ['{/}', 'https://a.example/keys.json']
-])('addresses give no script the network and the file that they make of --transferfile %s', async (name, address) => {
+])('URL inputs do not give a script both network access and a file from --transferfile %s', async (name, address) => {
   const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
   enter(join(home, 'cloned'))
   await logInElsewhere(() => '{}')

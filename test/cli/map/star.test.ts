@@ -28,15 +28,15 @@ it.each([
   ['--env=KEY', ['--bf', 'a', '--env=KEY', 'wc', ':::', 'a']],
   ['--', ['wc', ':::', '--', 'theirs', ':::', 'a']],
   ['::::', ['wc', ':::', '::::', 'a']],
-  // as a name that is no UTF-8 arrives, under which no file is found
+  // A non-UTF-8 name arrives with U+FFFD, so looking it up fails.
   [Buffer.from('--joblog=\xff', 'latin1'), ['--joblog=\uFFFD', 'a', '--', 'wc']]
-])('a file named %s that a * of the shell hands over does not change the call', async (name, words) => {
+])('rejects wildcard injection by a file named %s', async (name, words) => {
   await writeFile(name, '')
   expect([await map('--dry-run', ...words), told]).toEqual([2, expect.stringContaining('is the name of a file here')])
 })
 
-it('nor does one in a folder that can be listed, but not entered', async () => {
-  // no file is found behind this name either, also by root
+it('rejects wildcard injection from a listable but unsearchable directory', async () => {
+  // Simulated with a missing file, so that the lookup also fails for root.
   await mkdir('--joblog=closed')
   expect([await map('--dry-run', '--joblog=closed/b', 'a', '--', 'wc'), told]).toEqual([
     2,
@@ -45,7 +45,7 @@ it('nor does one in a folder that can be listed, but not entered', async () => {
 })
 
 it.runIf(process.platform === 'linux')(
-  'nor one in a current folder whose name reads like that of another',
+  'rejects wildcard injection in a working directory with a non-UTF-8 name',
   async () => {
     const theirs = Buffer.from('\xff', 'latin1')
     await Promise.all([mkdir(theirs), mkdir('\uFFFD'), symlink(theirs, 'way')])
@@ -58,17 +58,17 @@ it.runIf(process.platform === 'linux')(
   }
 )
 
-it('such files may be named by a pattern, and in the command', async () => {
+it('allows option-like file names in a quoted glob and in the command', async () => {
   for (const name of ['-c', '-']) await writeFile(name, '')
   expect(await map('--dry-run', '-', '*', '--', 'wc', '-c')).toBe(0)
 })
 
-it('such a file changes no other command', async () => {
+it('rejects wildcard injection in commands other than map', async () => {
   await writeFile('--allow-process-isolation', '')
   await runCommand(['node', 'nightshift', 'app', 'test', '--allow-process-isolation', 'a'])
   expect(told).toContain('is the name of a file here')
 })
 
-it('an option may have the sign for bytes that are no UTF-8 where no file has it', async () => {
+it('allows U+FFFD in an option that matches no file', async () => {
   expect(await map('--dry-run', '--colsep=\uFFFD', 'a', '--', 'wc')).toBe(0)
 })

@@ -16,12 +16,12 @@ import { treeOf } from '../../support/tree.ts'
 import { captureStdout } from './support.ts'
 
 const contents = new Map<string, string>()
-/** as the coordinator accepts them for the next job; the last of a chunk counts */
+/** Results for the next job, in order of acceptance. The last one per chunk wins. */
 let results: readonly ChunkResult[] = []
 /** files in the job's output that no accepted result has */
 let planted: readonly FileRef[] = []
 let trustsOthers = true
-/** of the job, as the coordinator reports it */
+/** Trust level that the coordinator reports for the job. */
 let trust = 'open'
 let submissions = 0
 let refusesEvents = false
@@ -89,7 +89,7 @@ function result(chunk: number, left: Readonly<Record<string, string>>, exitCodes
   return { chunk, files }
 }
 
-/** Maps the values a and b. Returns what it says, and what is in the folder for machines of others then. */
+/** Maps over a and b. Returns the exit code, stderr and the files in from-others/. */
 async function map(accepted: readonly ChunkResult[], ...options: readonly string[]) {
   results = accepted
   let told = ''
@@ -103,11 +103,11 @@ async function map(accepted: readonly ChunkResult[], ...options: readonly string
 }
 
 it.each([
-  ['a machine of others that the coordinator trusts brings none', true, ['--image', 'busybox'], ['from-others']],
-  ['a machine of its user brings', true, [], ['.profile', 'json.py']],
-  ["a stranger's image brings none", false, ['--image', 'busybox'], ['from-others']],
-  ['an image that its user trusts brings all', false, ['--image', 'busybox', '--overwrite'], ['.profile', 'json.py']]
-])('%s of the files that programs obey', async (_, hasFriends, options, placed) => {
+  ['quarantined from an allowlisted worker', true, ['--image', 'busybox'], ['from-others']],
+  ['accepted from an own worker', true, [], ['.profile', 'json.py']],
+  ['quarantined from an untrusted image', false, ['--image', 'busybox'], ['from-others']],
+  ['accepted from an image with --overwrite', false, ['--image', 'busybox', '--overwrite'], ['.profile', 'json.py']]
+])('auto-loaded files are %s', async (_, hasFriends, options, placed) => {
   trustsOthers = hasFriends
   const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
@@ -118,7 +118,7 @@ it.each([
   expect((await readdir('.')).sort()).toEqual(placed)
 })
 
-it("a stranger's image brings what the command names to its place, and replaces no script of the user", async () => {
+it("an untrusted image writes declared outputs but cannot replace the user's script", async () => {
   trustsOthers = false
   const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
@@ -132,45 +132,45 @@ it("a stranger's image brings what the command names to its place, and replaces 
   expect(await readFile('sim.py', 'utf8')).toBe('mine')
 })
 
-it('a command that runs again does not replace the files of those that are done', async () => {
+it('a retried command does not replace the files of finished commands', async () => {
   await map([result(0, { 'a.gz': 'right' }), result(1, { 'b.gz': 'half' }, [1])])
   const { files, told } = await map([result(0, { 'a.gz': 'lie', 'b.gz': 'whole' })], '--resume-failed')
   expect(files).toEqual({ 'a.gz': 'right', 'a_2.gz': 'lie', 'b.gz': 'whole' })
   expect(told).toContain('several commands wrote from-others/a.gz')
 })
 
-it('a command that runs again replaces what it left in a chunk with others', async () => {
+it('a retried command replaces its own files from a multi-command chunk', async () => {
   await map([result(0, { 'a.gz': 'right', '.nightshift/1/b.gz': 'half' }, [0, 1])], '--chunk', '2')
   const { files } = await map([result(0, { 'b.gz': 'whole' })], '--resume-failed')
   expect(files).toEqual({ 'a.gz': 'right', 'b.gz': 'whole' })
 })
 
-it('a call says which files of an earlier one were replaced under names that machines of others chose', async () => {
+it('reports undeclared outputs that replace those of an earlier run', async () => {
   await map([result(0, { 'a.gz': 'right', 'earlier.gz': 'right' }), result(1, {})])
   const { told } = await map([result(0, { 'a.gz': 'right', 'earlier.gz': 'lie' }), result(1, {})])
   expect(told).toContain('replaced from-others/earlier.gz of an earlier call')
 })
 
 it.each([
-  ['was taken', {}, 3, {}],
-  ['broke off after its first files', { '.nightshift/1.name': '../x', '.nightshift/1.file': '' }, 0, { 'a.gz': 'a' }]
-])('the files of a result that %s go when it proves wrong', async (_, more, exitCode, left) => {
+  ['was applied', {}, 3, {}],
+  ['was partly applied', { '.nightshift/1.name': '../x', '.nightshift/1.file': '' }, 0, { 'a.gz': 'a' }]
+])('removes the files of a revoked result that %s', async (_, more, exitCode, left) => {
   const lie = result(0, { 'a.gz': 'lie', 'more.gz': 'lie', ...more })
   const ended = await map([lie, result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
   expect([ended.exitCode, ended.files]).toEqual([exitCode, { ...left, 'b.gz': 'b' }])
 })
 
-it('a result with a folder in the place of a file does not end the call', async () => {
+it('continues after a result that uses one path as file and directory', async () => {
   const { exitCode, told } = await map([result(0, { 'a.gz': 'lie', 'a.gz/x': '' }), result(1, {})])
   expect([exitCode, told]).toEqual([3, expect.stringContaining('1 of 2 done')])
 })
 
-it('a wrong result whose files the coordinator has removed by now does not end the call', async () => {
+it('continues if the blobs of a revoked result are already deleted', async () => {
   const { exitCode, files } = await map([result(0, { 'a.gz': 'gone' }), result(0, { 'a.gz': 'a' }), result(1, {})])
   expect([exitCode, files]).toEqual([0, { 'a.gz': 'a' }])
 })
 
-it('a result that proves wrong before its turn is not printed', async () => {
+it('does not print a result that is revoked while buffered', async () => {
   const printed = captureStdout()
   // the first command has no result, which is known only at the end
   const { exitCode } = await map([result(1, { 'b.gz': '', '.nightshift/out': 'lie' }), result(1, {})])
@@ -178,25 +178,25 @@ it('a result that proves wrong before its turn is not printed', async () => {
 })
 
 it.each([
-  ['more folders than a result may', 400, 251],
-  ['a longer path than a result may', 1, 1000]
-])('a result whose notes name %s gets nothing written', async (_, names, depth) => {
+  ['too many directories', 400, 251],
+  ['an overlong path', 1, 1000]
+])('writes nothing if result metadata names %s', async (_, names, depth) => {
   const notes = Array.from({ length: names }, (_, i) => ({
     [`.nightshift/${i}.name`]: `./${i}/${'a/'.repeat(depth)}x`,
     [`.nightshift/${i}.file`]: ''
   }))
-  // without a bound the first file ends it, so that this test does not make the folders
+  // If the limit regresses, this conflict aborts before the directories are created.
   const lie = result(0, Object.assign({ 'a.gz': 'lie', 'a.gz/x': '' }, ...notes) as Record<string, string>)
   const { exitCode, files } = await map([lie, result(1, { '.nightshift/1.name': './b\\n', '.nightshift/1.file': 'b' })])
   expect([exitCode, files]).toEqual([3, { 'b\\n': 'b' }])
 })
 
-it('a value of a stranger is no line of its own in the log, which a link may lead to allowed keys', async () => {
+it('prevents newline injection into the job log', async () => {
   await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\nssh-ed25519 KEY\n')
   expect(await readFile('log', 'utf8')).toMatch(/^Seq.*\n\d\t.*KEY.*\n\d\t.*KEY.*\n$/)
 })
 
-it('nor is it one for npm or Python, which know more ends of lines', async () => {
+it('prevents job log injection through the line separators of npm and Python', async () => {
   await map([result(0, { 'a.gz': '' }), result(1, {})], '--joblog', 'log', '--grid', 'x=1\r\v\f\x1c\x85\u2028import os')
   expect(await readFile('log', 'utf8')).toContain(`1${'\0'.repeat(6)}import os`)
 })
