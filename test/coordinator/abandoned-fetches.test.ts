@@ -34,7 +34,7 @@ async function inTurn(change: (turn: Turn) => void): Promise<void> {
   await runner.run(turn)
 }
 
-/** Two workers have given a result with these files, and the first is asked for them. */
+/** Two workers reveal a result with these files; the fetch goes to the first. */
 async function asked(files: readonly FileRef[], more: Partial<RevealedAttempt> = {}): Promise<readonly Found[]> {
   const job = bench.io.state.jobs.get('j-1') ?? (await bench.job('j-1', 'RUNNING'))
   const chunk = newChunk(job.chunks.length, await bench.put('input'), 1)
@@ -49,7 +49,7 @@ async function asked(files: readonly FileRef[], more: Partial<RevealedAttempt> =
   return attempts.map(attempt => ({ job, chunk, attempt }))
 }
 
-it('the files of a result are fetched, and kept, only while it may still count', async () => {
+it('aborts the fetch and deletes the files of a result that is no longer needed', async () => {
   const junk = await bench.put('junk')
   const coming = Promise.withResolvers<AbortSignal>()
   bench.fetch = async (_peer, _ref, _into, signal) => {
@@ -72,7 +72,7 @@ it('the files of a result are fetched, and kept, only while it may still count',
   expect(bench.posted).toEqual([])
 })
 
-it('a result that names files with false sizes does not keep them on a full disk while it waits for room', async () => {
+it('rejects a result with false file sizes without waiting for disk space', async () => {
   const junk = await bench.put('gigabytes of junk')
   bench.fetch = () => Promise.reject(new NightshiftError('NS_E_DISK', 'the disk is full'))
   vi.spyOn(bench.io.reserve, 'room').mockImplementation(async signal => {
@@ -82,10 +82,10 @@ it('a result that names files with false sizes does not keep them on a full disk
   await vi.waitFor(() => expect(bench.posted).toMatchObject([{ stored: false, unavailableAt: ['w1'] }]))
 })
 
-describe('files of a host for a result checker', () => {
+describe('per-host disk quota for unchecked results', () => {
   const SIZE = 100_000
   const made = new Map<string, Buffer>()
-  /** what each fetch that waits for room does next */
+  /** Resumes each fetch that is waiting for disk space. */
   let waiting: (() => void)[]
 
   function fileOf(fill: string): FileRef {
@@ -95,7 +95,7 @@ describe('files of a host for a result checker', () => {
     return { path: fill, sha256, size: SIZE }
   }
 
-  // the disk has room for four files and a half
+  // The disk holds 4.5 files.
   beforeEach(() => {
     waiting = []
     bench.fetch = async (_peer, { sha256 }) => {
@@ -114,7 +114,7 @@ describe('files of a host for a result checker', () => {
     )
   })
 
-  /** Resolves when the files have come, or wait for room. */
+  /** Resolves once the files are stored or waiting for disk space. */
   async function sent(fills: string, more: Partial<RevealedAttempt>): Promise<readonly Found[]> {
     const ended = (): number => bench.posted.filter(({ kind }) => kind === 'results-stored').length + waiting.length
     const before = ended()
@@ -123,7 +123,7 @@ describe('files of a host for a result checker', () => {
     return holders
   }
 
-  it('take half of the disk at most, also after they were refused, until they are deleted', async () => {
+  it('is half the disk, and counts rejected files until they are deleted', async () => {
     for (const fill of 'ab')
       for (const found of await sent(fill, { network: 'liar' })) await inTurn(turn => endUnneeded(turn, found))
     await sent('c', { network: 'liar' })
@@ -135,7 +135,7 @@ describe('files of a host for a result checker', () => {
     await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true))
   })
 
-  it('have their job say why it waits, for as long as they have no room', async () => {
+  it('stalls the job with a reason while exhausted', async () => {
     const { state } = bench.io
     bench.onPost = event => handleCoordinatorEvent(new Turn(state, bench.now), event)
     const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [Found]
@@ -156,7 +156,7 @@ describe('files of a host for a result checker', () => {
     await vi.waitFor(() => expect(stateLater()).toEqual(['RUNNING', undefined]))
   })
 
-  /** The chunk of these results gets a value, whose files are here. */
+  /** Accepts `value` for the chunk and marks its files as stored. */
   async function accept(holders: readonly Found[], value: string): Promise<void> {
     const [{ job, chunk }] = holders as [Found]
     Object.assign(job.record.spec.app.manifest, { determinism: 'fuzzy', comparator: 'like.wasm' })
@@ -169,13 +169,13 @@ describe('files of a host for a result checker', () => {
   it.each([
     ['they are accepted', 'v'],
     ['a comparator has found them equal to the accepted ones', 'other']
-  ])('count against it no more once %s', async (_, value) => {
+  ])('stops counting files once %s', async (_, value) => {
     await accept(await sent('ab', { network: 'honest' }), value)
     await sent('c', { network: 'honest' })
     expect(waiting).toEqual([])
   })
 
-  it('do not count against it where they were accepted from another while it was still sending', async () => {
+  it('excludes files accepted from another worker during the transfer', async () => {
     const { fetch } = bench
     const accepted = Promise.withResolvers<void>()
     bench.fetch = async (...args) => await accepted.promise.then(async () => await fetch(...args))
@@ -186,7 +186,7 @@ describe('files of a host for a result checker', () => {
     expect(waiting).toEqual([])
   })
 
-  it('of a trusted worker are not bounded', async () => {
+  it('does not apply to trusted workers', async () => {
     await sent('abcd', { trusted: true })
     expect(waiting).toEqual([])
   })

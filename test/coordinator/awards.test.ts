@@ -3,8 +3,8 @@ import { type Award, Awards } from '../../src/coordinator/awards.ts'
 
 const award = (worker: string, slots = 1): Award => ({ worker, slots, price: 1n, estimatedMs: 1, validUntil: 1 })
 
-describe('the awards of a job', () => {
-  it('know the slots of all workers', () => {
+describe('Awards', () => {
+  it('tracks the total slot count', () => {
     const awards = new Awards()
     expect(awards.slots).toBe(1)
     awards.set('a', award('a', 2)).set('b', award('b', 3)).set('a', award('a', 4))

@@ -2,7 +2,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 
-it('a change of a tag makes no new copy of the blocks, of which each request would have its own', async () => {
+it('reuses cached blocks after a tag change', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     await bench.close()
@@ -22,7 +22,7 @@ it.each([
   ['main.py', 4, 'twice'],
   ['main.py/inner', 4, 'both as a file and as a folder'],
   ['large', 2 ** 40, 'bytes']
-])('a block whose files make no folder of an app is refused: %s', async (path, size, why) => {
+])('rejects a block with an invalid file tree: %s', async (path, size, why) => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     await bench.close()

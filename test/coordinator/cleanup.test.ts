@@ -26,7 +26,7 @@ import { Bench } from './support.ts'
 
 const never = new AbortController().signal
 
-describe('cleaning up after a job', () => {
+describe('job cleanup', () => {
   let bench: Bench
   beforeEach(async () => {
     bench = await Bench.open()
@@ -35,7 +35,7 @@ describe('cleaning up after a job', () => {
     await bench.close()
   })
 
-  it('deletes what only it needed, just made or not', async () => {
+  it('deletes unshared content regardless of its age', async () => {
     const input = await bench.put('input')
     const kept = bench.io.locks.openStep('j-old', bench.io.blobs)
     const result = { path: 'out.bin', ...(await kept.put(Buffer.from('result'))) }
@@ -45,7 +45,7 @@ describe('cleaning up after a job', () => {
     expect([await bench.has(input), await bench.has(result)]).toEqual([false, false])
   })
 
-  it('leaves the output of a job that ends meanwhile, and receipts, whoever has named them as results', async () => {
+  it('keeps receipts and the output of a concurrently ending job, even if listed as results', async () => {
     const bytes = Buffer.from('output')
     const output = { path: 'out.bin', size: bytes.length, sha256: createHash('sha256').update(bytes).digest('hex') }
     const receipt = await bench.put('receipt')
@@ -53,7 +53,7 @@ describe('cleaning up after a job', () => {
     const other = await bench.job('j-other', 'COMPLETED')
     other.record.receipt = receipt
     const get = bench.io.store.get.bind(bench.io.store)
-    // the first that is read once it is known what is in use
+    // The first read after the live set is computed.
     vi.spyOn(bench.io.store, 'get').mockImplementationOnce(async key => {
       const step = bench.io.locks.openStep('j-other', bench.io.blobs)
       await step.put(bytes)
@@ -66,14 +66,14 @@ describe('cleaning up after a job', () => {
     expect([await bench.has(output), await bench.has(receipt)]).toEqual([true, true])
   })
 
-  it('leaves no part of its input that counts as here and cannot be read, and keeps those that others need', async () => {
+  it('deletes dangling slices of the input and preserves those still in use', async () => {
     const input = await bench.put('abc')
     const borrow = async (start: number): Promise<BlobRef> => {
       const ref = { sha256: createHash('sha256').update('abc'.charAt(start)).digest('hex'), size: 1 }
       await bench.borrow(ref, input.sha256, start)
       return ref
     }
-    // it was stopped while it was cut, so no chunk of it names them
+    // Cancelled during partitioning, so none of its chunks references the slices.
     const [unneeded, named, asked] = [await borrow(0), await borrow(1), await borrow(2)]
     const { blobs, locks } = bench.io
     const job = await bench.job('j-old', 'CANCELLED', input)
@@ -85,7 +85,7 @@ describe('cleaning up after a job', () => {
     expect(String(await bytesOf(blobs.open(asked.sha256)))).toBe('c')
   })
 
-  it('looks up once what is in use for jobs that end together, and removes what each has', async () => {
+  it('computes the live set once for jobs that end together', async () => {
     const inputs = await Promise.all(['one', 'two', 'three'].map(async text => await bench.put(text)))
     const runner = new EffectRunner(bench.io)
     const range = vi.spyOn(bench.io.store, 'range')
@@ -99,8 +99,8 @@ describe('cleaning up after a job', () => {
     expect(range.mock.calls.filter(([{ gte }]) => gte === OUTPUTS.key(''))).toHaveLength(1)
   })
 
-  it('leaves content that an image only names as its layer, when that image has to go', async () => {
-    // a tar archive without files
+  it('keeps live content that an evicted image lists as a layer', async () => {
+    // An empty tar archive.
     const tar = Buffer.alloc(512)
     const needed = await bench.put(tar.toString())
     await bench.job('j-new', 'RUNNING', needed)
@@ -119,7 +119,7 @@ describe('cleaning up after a job', () => {
       const host = `127.0.0.1:${(registry.address() as AddressInfo).port}`
       const { images } = bench.io
       const first = await images.ensure(`${host}/first`, { signal: never })
-      // there is room for one
+      // The cache holds one image.
       await images.ensure(`${host}/second`, { signal: never })
       expect((await images.list()).map(({ image }) => image.reference)).toEqual([`${host}/second:latest`])
       bench.now += 3_600_000
@@ -131,7 +131,7 @@ describe('cleaning up after a job', () => {
     }
   })
 
-  it('leaves a layer of an image that went, when one that is being pulled has it too', async () => {
+  it('keeps an evicted layer that a running pull shares', async () => {
     const content = contentOfImages(bench.io.blobs, bench.io)
     const layer = await content.put(Buffer.from('a layer'))
     bench.now += 3_600_000
@@ -141,7 +141,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(layer)).toBe(true)
   })
 
-  it('leaves a result that another job is just bringing in, until that job has ended too', async () => {
+  it('keeps a result that another job is fetching until that job ends', async () => {
     const [input, shared, second] = [await bench.put('input'), await bench.put('shared'), await bench.put('second')]
     const old = await bench.job('j-old', 'COMPLETED', input, [shared])
     const young = await bench.job('j-new', 'RUNNING', await bench.put('other'))
@@ -177,7 +177,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(shared)).toBe(false)
   })
 
-  it('takes the files of a result from the next worker when one does not come to an end', async () => {
+  it('fetches result files from the next worker after a timeout', async () => {
     const file = { path: 'a', sha256: createHash('sha256').update('right').digest('hex'), size: 5 }
     const asked: string[] = []
     bench.fetch = async (peer, _, into, signal) => {
@@ -200,7 +200,7 @@ describe('cleaning up after a job', () => {
     expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: true, unavailableAt: ['drips'] }])
   })
 
-  it('asks the next worker as well when one sends the files of a result as slowly as it may', async () => {
+  it('hedges a slow result fetch with the next worker', async () => {
     const file = { path: 'a', sha256: createHash('sha256').update('right').digest('hex'), size: 5 }
     bench.fetch = async (peer, _, into, signal) => {
       if (peer === 'w2') {
@@ -228,7 +228,7 @@ describe('cleaning up after a job', () => {
   it.each([
     ['at once', Buffer.from('the same')],
     ['in parts', Readable.from([Buffer.alloc(20_000, 'x')])]
-  ])('stores content that comes %s again where the same is just being deleted', async (_, data) => {
+  ])('stores content that arrives %s while the same blob is being deleted', async (_, data) => {
     const { io } = bench
     const twin = await bench.put(data instanceof Buffer ? 'the same' : 'x'.repeat(20_000))
     let goOn: () => void = () => undefined
@@ -249,7 +249,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(twin)).toBe(true)
   })
 
-  it('leaves the chunks of a job whose partition no store names yet', async () => {
+  it('keeps chunks whose partition is not persisted yet', async () => {
     const chunk = await bench.put('the same input')
     const old = await bench.job('j-old', 'COMPLETED', chunk)
     const young = await bench.job('j-new', 'PARTITIONING')
@@ -265,7 +265,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(chunk)).toBe(true)
   })
 
-  it('erases a removed job with its output and records, also after it was cut off, and nothing that others need', async () => {
+  it('erases a removed job, resumes after an abort and keeps shared content', async () => {
     const [shared, output, log] = [await bench.put('shared'), await bench.put('output'), 'what it printed']
     const job = await bench.job('j-old', 'FAILED', await bench.put('input'), [shared])
     const input = job.chunks[0]?.input ?? output
@@ -276,7 +276,7 @@ describe('cleaning up after a job', () => {
     await store.batch([JOBS.put('j-old', job.record), JOB_SPECS.put('j-old', spec), OUTPUTS.put('j-old', [output])])
     await eraseRemovedJobs(bench.io, never)
     state.jobs.delete('j-old')
-    // the decision is not on disk yet: a crash now would bring the job back
+    // The removal is not durable yet: a crash would restore the job.
     await eraseRemovedJobs(bench.io, never)
     expect(await bench.has(input)).toBe(true)
     await store.batch([JOBS.delete('j-old')])
@@ -289,7 +289,7 @@ describe('cleaning up after a job', () => {
     for await (const line of bench.io.logs.read('j-old', 0)) expect(line).toBeUndefined()
   })
 
-  it('keeps the data on which the app failed when a job was delivered without it', async () => {
+  it('keeps the input of failed chunks after a partial delivery', async () => {
     const input = await bench.put('input')
     const job = await bench.job('j-old', 'COMPLETED', input)
     const [chunk] = job.chunks
@@ -300,7 +300,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(input)).toBe(true)
   })
 
-  it('deletes an upload that no job names after a day, and one that was held when its job ended soon after that', async () => {
+  it('deletes an unused upload after a day, and the input of an ended job once unlocked', async () => {
     const content = new ContentAccess(bench.io)
     const upload = async (text: string): Promise<BlobRef> =>
       await content.upload('local', Readable.from([Buffer.from(text)]), { maxBytes: 100, signal: never })
@@ -319,13 +319,13 @@ describe('cleaning up after a job', () => {
     expect(await afterMinutes(24 * 60)).toEqual([false, false, true])
   })
 
-  it('leaves what somebody asked for since the job began, to name it in another one', async () => {
+  it('keeps content reserved for another job since this one began', async () => {
     const content = new ContentAccess(bench.io)
     const input = await bench.put('input')
     const job = await bench.job('j-old', 'COMPLETED', input)
     bench.now += 1000
     expect(await content.reserve('local', input.sha256)).toBe(5)
-    // other files of the next job take their time
+    // The next job's other uploads are slow.
     bench.now += 3_600_000
     await removeJobContent(bench.io, [job], never)
     await tidyContent(bench.io, never)
@@ -335,7 +335,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(input)).toBe(false)
   })
 
-  it('forgets an app a day after it was pushed for a job, when the job is gone and nothing else names it', async () => {
+  it('deletes an untagged, unreferenced app a day after its push', async () => {
     const content = new ContentAccess(bench.io)
     const push = async (name: string, register: boolean): Promise<BlobRef & { readonly block: Block }> => {
       const file = await content.upload('local', Readable.from([Buffer.from(name)]), { maxBytes: 100, signal: never })
@@ -360,7 +360,7 @@ describe('cleaning up after a job', () => {
     expect(await afterHours(0)).toEqual([true, false, false, true])
   })
 
-  it('forgets no app that gets a tag meanwhile, and gives none to one that is forgotten', async () => {
+  it('keeps an app tagged during collection and refuses to tag a deleted one', async () => {
     const { blocks, store } = bench.io
     const file = await bench.put('pass')
     const push = async (name: string): Promise<{ readonly hash: string; readonly tag: string }> => {
@@ -370,7 +370,7 @@ describe('cleaning up after a job', () => {
     const [early, late] = [await push('early'), await push('late')]
     bench.now += 25 * 3_600_000
     const get = store.get.bind(store)
-    // the first that is read once the tags are known
+    // The first read after the tags are loaded.
     vi.spyOn(store, 'get').mockImplementationOnce(async key => {
       await blocks.register(early)
       return await get(key)
@@ -381,7 +381,7 @@ describe('cleaning up after a job', () => {
     expect(await bench.has(file)).toBe(true)
   })
 
-  it('stops with the coordinator, and goes on at the next start with what it had not deleted', async () => {
+  it('aborts on shutdown and resumes at the next start', async () => {
     const input = await bench.put('input')
     const job = await bench.job('j-old', 'COMPLETED', input)
     await bench.io.store.batch([UNCLEANED.put('j-old', true)])

@@ -15,7 +15,7 @@ import { Bench } from './support.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
-/** A coordinator with containers, whose owner runs blocks that others may have pushed. */
+/** A coordinator with a container executor, whose owner runs blocks that members may have pushed. */
 async function openBench() {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
@@ -41,7 +41,7 @@ async function openBench() {
   return { bench, run, ioWith, push, submit }
 }
 
-it("a member's container needs the owner's yes also in a job of the owner", async () => {
+it("a member's container needs approval even in the owner's job", async () => {
   const { ioWith, push, submit } = await openBench()
   const [own, app, engine] = [await push('own'), await push('app', 'eve'), await push('engine', 'eve', 'assembler')]
   const refusal = { code: 'NS_E_FORBIDDEN' }
@@ -65,7 +65,7 @@ it("a coordinator without a sandbox refuses a member's job", async () => {
   await expect(resolveJobRequest({ ...io, unsandboxedForOwner: false }, request, asMember)).resolves.toBeDefined()
 })
 
-it('and runs no more once the yes is taken back', async () => {
+it("a member's container stops running once approval is revoked", async () => {
   const { bench, run, ioWith, push, submit } = await openBench()
   const job = newJob(await submit(undefined, await push('app', 'eve')))
   job.chunks.push({ input: await bench.put('input') } as unknown as Chunk)
@@ -78,24 +78,21 @@ it('and runs no more once the yes is taken back', async () => {
 it.each([
   ['of the owner', undefined, 1],
   ['of a member', 'eve', 0]
-])(
-  'a machine of the owner that takes no containers of others, and a job of the owner with one %s',
-  async (_, by, runs) => {
-    const { push, submit } = await openBench()
-    const { spec } = await submit(undefined, await push('app', by))
-    const network = new SimulatedNetwork(1, { platforms: [] })
-    network.addWorker('home', { taskMs: 100 })
-    network.quiet(1000)
-    const offered = { platforms: ['docker'], runtimes: [], egress: false, exposure: NOT_OPENED.text, isPrivate: true }
-    network.onWorker('home', { kind: 'offered', offered })
-    const job = simulatedJob(ID, { replicas: 1 })
-    network.submit({ ...job, spec: { ...spec, config: job.spec.config } }, 1)
-    network.quiet(10_000)
-    expect(network.ran.get('home') ?? 0).toBe(runs)
-  }
-)
+])("a worker restricted to its owner's containers checks who pushed the block: container %s", async (_, by, runs) => {
+  const { push, submit } = await openBench()
+  const { spec } = await submit(undefined, await push('app', by))
+  const network = new SimulatedNetwork(1, { platforms: [] })
+  network.addWorker('home', { taskMs: 100 })
+  network.quiet(1000)
+  const offered = { platforms: ['docker'], runtimes: [], egress: false, exposure: NOT_OPENED.text, isPrivate: true }
+  network.onWorker('home', { kind: 'offered', offered })
+  const job = simulatedJob(ID, { replicas: 1 })
+  network.submit({ ...job, spec: { ...spec, config: job.spec.config } }, 1)
+  network.quiet(10_000)
+  expect(network.ran.get('home') ?? 0).toBe(runs)
+})
 
-it('a waiting job names the missing opt-in before a pause, and the pause once that is all', async () => {
+it('a stalled job reports a missing opt-in before it reports a pause', async () => {
   const { push, submit } = await openBench()
   const { spec } = await submit(undefined, await push('app', undefined))
   const network = new SimulatedNetwork(1, { platforms: [] })

@@ -8,7 +8,7 @@ import { refToWire } from '../../src/protocol/codec.ts'
 import { rest } from '../../src/util/breaks.ts'
 import { Bench } from './support.ts'
 
-// test files share the modules that they load, and these are for this one alone
+// Test files share a module cache; keep the mock local to this one.
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
@@ -26,20 +26,20 @@ const listOf = (count: number, name: string): string =>
 
 interface Rest {
   readonly ms: number
-  /** lists that were read by its end */
+  /** Lists read by the end of the pause. */
   readonly read: number
 }
 
 interface Ways {
-  /** that the list is said to have */
+  /** Declared size of the list. */
   readonly size?: number
-  /** a machine of the owner among the keys; each other is a host by itself then */
+  /** The key that is an own worker. If set, every other key is a separate host. */
   readonly own?: string
-  /** what happens to the leases during each rest */
+  /** Changes the leases during each pause. */
   readonly onRest?: (attempts: readonly Attempt[]) => void
 }
 
-/** Has keys of one host show this list. Resolves with the rests that the coordinator has asked for. */
+/** Reveals this list from several keys of one host. Returns the coordinator's throttling pauses. */
 async function restsAfter(
   text: string,
   keys = ['w'],
@@ -70,7 +70,7 @@ async function restsAfter(
   const rests: Rest[] = []
   vi.mocked(rest).mockImplementation(async ms => {
     await vi.waitFor(() => expect(came).toBe(keys.length))
-    // what can begin meanwhile has done so
+    // Let pending work start.
     await setImmediate()
     rests.push({ ms, read: open.mock.calls.length })
     onRest?.(attempts)
@@ -85,18 +85,18 @@ async function restsAfter(
   return rests
 }
 
-it('a list of long paths counts as one of many files, also when its end is wrong', async () => {
+it('throttles a list with long paths like one with many files, even if malformed', async () => {
   const long = listOf(100, `${'\u0301'.repeat(63)}${'\u0316'.repeat(63)}/`.repeat(8))
   expect(await restsAfter(listOf(1000, 'folder/'.repeat(10)))).toMatchObject([{ ms: 100 }])
   for (const text of [long, `${long}]`]) expect((await restsAfter(text))[0]?.ms).toBeGreaterThan(100)
 })
 
-it('lists of one host take turns also where its keys are not here as workers any more', async () => {
+it('serializes the lists of one host even after its workers disconnect', async () => {
   const rests = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'])
   expect(rests.map(({ read }) => read)).toEqual([1, 2, 3, 4])
 })
 
-it('lists of one host that wait for their turn take only so much of the disk', async () => {
+it("bounds the disk space used by one host's queued lists", async () => {
   const keys = Array.from({ length: 100 }, (_, i) => `key${i}`)
   expect(await restsAfter(listOf(10, 'out'), keys, { size: 64 * 2 ** 20 })).toHaveLength(16)
 })
@@ -106,7 +106,7 @@ it('a list is not read once its lease has ended', async () => {
   expect(await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'], { onRest })).toHaveLength(1)
 })
 
-it('the list of a machine of the owner is read while strangers have all their places', async () => {
+it("reads an own worker's list while untrusted workers hold all their slots", async () => {
   const [first] = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd', 'e', 'f', 'own'], { own: 'own' })
   expect(first?.read).toBe(5)
 })

@@ -12,20 +12,20 @@ import { namedSigner } from '../support/signer.ts'
 
 const NOW = 1_000_000
 
-describe('the decision on a chunk', () => {
+describe('decideChunk', () => {
   it('waits for a second result, and accepts two that agree', () => {
     expect(decide([revealed('a', 'x')])).toEqual({ kind: 'ask-for-reveals' })
     expect(decide([revealed('a', 'x'), revealed('b', 'x')])).toMatchObject({ kind: 'accept', value: 'x', wrong: [] })
   })
 
-  it('is a dispute when results differ, which waits for a reference run where there can be one', () => {
+  it('disputes differing results and waits for a reference run if one is possible', () => {
     const differing = [revealed('a', 'x'), revealed('b', 'y')]
     expect(decide(differing)).toEqual({ kind: 'dispute' })
     expect(decide(differing, { disputed: true, platforms: ['wasm'] })).toEqual({ kind: 'wait', for: 'run' })
     expect(decide(differing, { disputed: true })).toEqual({ kind: 'run-again' })
   })
 
-  it('waits for the last worker that runs it where votes are tied, however credible one is, and else for none', () => {
+  it('waits for a running verifier only on a tie, regardless of credibility', () => {
     const byVeteran: typeof decideChunk = (state, job, chunk, now) => {
       const apps = { [job.appClass]: { passes: 200, at: now } }
       state.reputations.set('a', { ...newWorkerReputation('a'), apps })
@@ -39,7 +39,7 @@ describe('the decision on a chunk', () => {
       expect(decide(attempts, { disputed: true }, byVeteran)).toMatchObject({ kind: 'accept', value: 'x' })
   })
 
-  it('believes no fewer workers than the job asks for when results differ, whether or not others are about', () => {
+  it('requires the full replica count to agree in a dispute', () => {
     const ofFive: typeof decideChunk = (state, job, chunk, now) =>
       decideChunk(state, { ...job, record: simulatedJob(job.record.id, { replicas: 5 }) }, chunk, now)
     const disputed = { disputed: true, quorum: 5 }
@@ -54,7 +54,7 @@ describe('the decision on a chunk', () => {
     expect(decide(agreeing('d', 'e', 'f'), disputed, ofFive)).toMatchObject({ kind: 'accept', value: 'x' })
   })
 
-  it('goes by the reference run, and blames the worker that differs from it', () => {
+  it('accepts the reference result and blames the dissenting worker', () => {
     const reference = { ...revealed('coordinator', 'x'), trusted: true, holdId: '' }
     const plan = decide([revealed('a', 'x'), revealed('b', 'y'), ...repeated(reference)], {
       disputed: true,
@@ -66,14 +66,14 @@ describe('the decision on a chunk', () => {
     ])
   })
 
-  it('goes by the reference run also where a trusted worker was there first', () => {
+  it('prefers the reference result to an earlier one from a trusted worker', () => {
     const friend = { ...revealed('a', 'y'), trusted: true }
     const reference = { ...revealed('coordinator', 'x'), trusted: true }
     const plan = decide([friend, ...repeated(reference)], { disputed: true, platforms: ['wasm'] })
     expect(plan).toMatchObject({ kind: 'accept', value: 'x', wrong: [{ attempt: { worker: 'a' } }] })
   })
 
-  it('blames the app when the reference run gave what no worker gave', () => {
+  it('blames the app when no worker matches the reference result', () => {
     const reference = { ...revealed('coordinator', 'z'), trusted: true, holdId: '' }
     const plan = decide([revealed('a', 'x'), revealed('b', 'y'), ...repeated(reference)], {
       disputed: true,
@@ -89,7 +89,7 @@ describe('the decision on a chunk', () => {
     expect(decide([revealed('a', 'y'), ...repeated(reference)], stored)).toMatchObject({ wrong: [{ fault: 'worker' }] })
   })
 
-  it('compares a late result with the one that counts, and reopens a chunk only where a reference run can decide', () => {
+  it('compares a late result with the accepted one, and reopens only if a reference run is possible', () => {
     const verified = (worker: string) => ({ ...revealed(worker, 'x'), state: 'VERIFIED' as const })
     const late = [verified('a'), revealed('b', 'y')]
     const stored = { state: 'VERIFIED' as const, value: 'x', risk: 0, storedAt: NOW - 1 }
@@ -105,26 +105,26 @@ describe('a result whose batch has passed its audits', () => {
     decideAuditedResult(state, job, chunk, chunk.attempts.at(-1) as RevealedAttempt, now)
   const own = revealed('b', 'y')
 
-  it('counts, also beside one that agrees', () => {
+  it('is accepted alone or with a matching result', () => {
     expect(decide([own], {}, ofLast)).toMatchObject({ kind: 'accept', value: 'y' })
     expect(decide([revealed('a', 'y'), own], {}, ofLast)).toMatchObject({ kind: 'accept', value: 'y' })
   })
 
-  it('does not decide a chunk again whose files are on their way', () => {
+  it('does not redecide a chunk whose files are being fetched', () => {
     const accepted = { ...revealed('a', 'x'), state: 'VERIFIED' as const }
     expect(decide([accepted, own], { state: 'VERIFIED', value: 'x' }, ofLast).kind).toBe('wait')
   })
 
-  it('does not outvote another, whose dispute waits for a result that is kept back', () => {
+  it('does not outvote another while the dispute awaits a withheld result', () => {
     expect(decide([{ ...revealed('a', 'x'), trusted: true }, own], {}, ofLast).kind).toBe('wait')
   })
 
-  it('does not count as an equal one that has gone with its files', () => {
+  it('is not accepted as equivalent to a discarded result', () => {
     expect(decide([{ ...own, result: { ...own.result, sameAs: 'x' } }], {}, ofLast).kind).toBe('wait')
   })
 })
 
-/** What is decided on a chunk of a job that asks for two results, with these; checks that nothing was changed by it. */
+/** Decides a chunk of a two-replica job and asserts that the decision has no side effects. */
 function decide(
   attempts: Attempt[],
   { platforms = [], ...fields }: Partial<Chunk> & { platforms?: string[] } = {},

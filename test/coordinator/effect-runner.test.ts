@@ -5,7 +5,7 @@ import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { isKept } from '../support/memory.ts'
 import { Bench } from './support.ts'
 
-it('a user whose data is at slow servers has a few jobs there at a time, and keeps no others waiting', async () => {
+it('limits concurrent input fetches per user without blocking other users', async () => {
   const bench = await Bench.open()
   const asked: string[] = []
   const answers: (() => void)[] = []
@@ -37,7 +37,7 @@ it('a user whose data is at slow servers has a few jobs there at a time, and kee
   answers[0]?.()
   await vi.waitFor(() => expect(asked).toHaveLength(18))
 
-  // one that is removed while it waits counts against no limit any more
+  // A removed job counts against no quota, so the queue must not retain it.
   const removed = new WeakRef(bench.io.state.jobs.get('j-eve-19') as object)
   bench.io.state.openJobs.clear()
   bench.io.state.jobs.delete('j-eve-19')

@@ -8,7 +8,7 @@ import { Bench } from './support.ts'
 
 const login = (username: string) => ({ username, token: 'secret' })
 
-it('a user can neither replace the login that another one gave for an image, nor leave logins without end', async () => {
+it('isolates and bounds registry credentials per user', async () => {
   const logins = new ImageCredentials(join(await folder(), 'logins.json'), 2)
   await logins.set('tool', login('owner'))
   await logins.set('tool', login('eve'), 'eve')
@@ -20,7 +20,7 @@ it('a user can neither replace the login that another one gave for an image, nor
   expect(left.map(found => found?.username)).toEqual(['owner', undefined, 'eve', 'eve'])
 })
 
-it('a user cannot find out what is in the network of the coordinator by the name of an image', async () => {
+it("blocks SSRF through a member's image reference", async () => {
   let asked = 0
   const server = createServer(socket => {
     asked++
@@ -32,7 +32,7 @@ it('a user cannot find out what is in the network of the coordinator by the name
     server.close()
     await bench.close()
   })
-  // an address of this machine that does not look like one
+  // An obfuscated loopback address.
   const name = `127.1:${(server.address() as AddressInfo).port}/app:1`
   const signal = new AbortController().signal
   const pull = async (isForGuest: boolean) => await bench.io.images.ensure(name, { isForGuest, signal })
@@ -42,7 +42,7 @@ it('a user cannot find out what is in the network of the coordinator by the name
   expect(asked).toBe(1)
 })
 
-it('a login keeps nothing else that came with it, as all logins are read for each job with a private image', async () => {
+it('strips unknown fields from stored registry credentials', async () => {
   const logins = new ImageCredentials(join(await folder(), 'logins.json'))
   const long = { ...login('eve'), notes: 'a'.repeat(1000) }
   await logins.set('tool', long, 'eve')

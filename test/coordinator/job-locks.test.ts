@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { JobContentLocks, LOCK_MS } from '../../src/coordinator/io/content/job-locks.ts'
 
-it('looks for old locks only now and then, as each look passes all that were removed before', () => {
+it('amortizes the sweep for expired locks', () => {
   let now = 0
   const locks = new JobContentLocks({ now: () => now })
   const looks = vi.spyOn(Map.prototype, Symbol.iterator)
@@ -12,7 +12,7 @@ it('looks for old locks only now and then, as each look passes all that were rem
   expect(['0', '2000000', '2999000'].map(name => locks.isLocked(name))).toEqual([false, false, true])
 })
 
-it('locks that have run out go also in a job that gets no new ones: thousands of jobs can wait', async () => {
+it('sweeps the expired locks of idle jobs', async () => {
   let now = 0
   const locks = new JobContentLocks({ now: () => now })
   await locks.lock('old', 'waits')
@@ -20,12 +20,12 @@ it('locks that have run out go also in a job that gets no new ones: thousands of
   await locks.lock('young', 'waits')
   now = LOCK_MS
   await locks.lock('new', 'runs')
-  // one that is still in memory would count again
+  // Rewinding the clock would revive any lock still in memory.
   now = 0
   expect(['old', 'young', 'new'].map(sha256 => locks.isLocked(sha256))).toEqual([false, true, true])
 })
 
-it('looks for leftovers again when a file comes after its step has ended', async () => {
+it('schedules garbage collection when a file arrives after its step closed', async () => {
   let now = 0
   const locks = new JobContentLocks({ now: () => now })
   const step = locks.openStep('j-a', { has: () => Promise.resolve(true) } as never)

@@ -15,7 +15,7 @@ async function tempDir(): Promise<string> {
   return dir
 }
 
-it('logs do not take the last space of a disk, and say so once', async () => {
+it('respects the disk reserve and reports a full disk once', async () => {
   const dir = await tempDir()
   const errors: unknown[] = []
   const logs = new JobLogs(dir, error => errors.push(error), undefined, new DiskReserve(dir, Infinity))
@@ -25,7 +25,7 @@ it('logs do not take the last space of a disk, and say so once', async () => {
   expect(await readdir(dir)).toEqual([])
 })
 
-it('a log of many short texts is no longer than others', async () => {
+it('enforces the log size limit for many short entries', async () => {
   const dir = await tempDir()
   const errors: unknown[] = []
   const logs = new JobLogs(dir, error => errors.push(error), 100_000)
@@ -37,7 +37,7 @@ it('a log of many short texts is no longer than others', async () => {
   expect(errors).toEqual([])
 })
 
-it('who follows a log reads it a few times a second, however often something is printed', async () => {
+it('throttles reads when following a log', async () => {
   const bench = await Bench.open()
   const end = new AbortController()
   onTestFinished(async () => {
@@ -64,7 +64,7 @@ it('who follows a log reads it a few times a second, however often something is 
   await following
 })
 
-it('the search in a log ends when its reader has gone', async () => {
+it('aborts a log search when the client disconnects', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { logs } = bench.io
@@ -84,7 +84,7 @@ it('the search in a log ends when its reader has gone', async () => {
   expect(lines).toBe(10)
 })
 
-it('no chunks are read for a list of tasks whose reader has gone', async () => {
+it('aborts a task listing when the client disconnects', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { record } = await bench.job('j-a', 'RUNNING', await bench.put('a'))

@@ -5,7 +5,7 @@ import { Bench } from './support.ts'
 const requireRoom: typeof requireRoomIn = (state, job, parts, sharedBytes = Infinity) =>
   requireRoomIn(state, job, parts, sharedBytes)
 
-it('the jobs of a user have a bounded number of chunks, and those of the owner as many as they need', async () => {
+it('limits chunks per member, but not for the owner', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => {
     await bench.close()
@@ -20,10 +20,10 @@ it('the jobs of a user have a bounded number of chunks, and those of the owner a
     requireRoom(state, ofUser('eve'), 500_001)
   }).toThrow(expect.objectContaining({ code: 'NS_E_TOO_LARGE' }))
   requireRoom(state, ofUser('zoe'), 1_000_000)
-  // beside the 450 MB of eve
+  // Eve already uses 450 MB.
   requireRoom(state, ofUser('zoe'), 250_000, 600e6)
   expect(() => requireRoom(state, ofUser('zoe'), 250_001, 600e6)).toThrow('no memory left')
-  // long paths take as much as several files
+  // A long path counts as several files.
   const file = { path: 'a'.repeat(1000), size: 1, sha256: '' }
   const spec = { ...first.record.spec, source: Array<typeof file>(10_000).fill(file) }
   state.jobs.set('j-first', { ...first, record: { ...first.record, user: 'eve', spec } })

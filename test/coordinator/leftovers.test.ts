@@ -14,7 +14,7 @@ beforeEach(async () => {
 })
 afterEach(async () => await bench.close())
 
-it.each(['fetched', 'made'])('deletes a file that was %s, and came after the removal of its job', async how => {
+it.each(['fetched', 'made'])('deletes a file %s after its job was removed', async how => {
   const { io } = bench
   const file = await bench.put('slow')
   await io.blobs.delete(file.sha256)
@@ -52,7 +52,7 @@ it.each(['fetched', 'made'])('deletes a file that was %s, and came after the rem
 
 const HOUR_MS = 3_600_000
 
-it('deletes what no record names, as a kill leaves it, and nothing else', async () => {
+it('deletes only unreferenced content left by a crash', async () => {
   const { io } = bench
   const large = 'x'.repeat(100_000)
   const texts = ['input', 'result', 'output', 'input of a failed job', 'small', large]
@@ -69,7 +69,7 @@ it('deletes what no record names, as a kill leaves it, and nothing else', async 
   expect(left.sort()).toEqual(texts.slice(0, 4).map(textHash).sort())
 })
 
-it('keeps what a step has not handed on, however long it takes', async () => {
+it('keeps content for as long as a step holds it', async () => {
   const { io } = bench
   await bench.job('j-1', 'PARTITIONING')
   const step = io.locks.openStep('j-1', io.blobs)
@@ -85,7 +85,7 @@ it('keeps what a step has not handed on, however long it takes', async () => {
   expect(await afterAnHour()).toEqual([false, false])
 })
 
-it('keeps what an event names that waits for its turn', async () => {
+it('keeps content referenced by a queued event', async () => {
   const input = await bench.put('input')
   vi.spyOn(bench.io, 'caughtUp').mockImplementationOnce(async () => {
     await bench.job('j-1', 'RUNNING', input)
@@ -94,7 +94,7 @@ it('keeps what an event names that waits for its turn', async () => {
   expect(await bench.has(input)).toBe(true)
 })
 
-it('keeps a receipt that is being made while the locks of its job end', async () => {
+it("keeps a receipt being written while its job's locks are released", async () => {
   const { io } = bench
   const { record } = await bench.job('j-1', 'CANCELLED')
   record.endedAt = bench.now
@@ -106,12 +106,12 @@ it('keeps a receipt that is being made while the locks of its job end', async ()
   const [made] = bench.posted
   if (made?.kind !== 'receipt-made') throw new Error('no receipt was made')
   expect(await bench.has(made.receipt)).toBe(true)
-  // its job did not take it
+  // The job never recorded the receipt.
   await tidyContent(io, never)
   expect(await bench.has(made.receipt)).toBe(false)
 })
 
-it('looks through all content only while something happens', async () => {
+it('skips the content scan while idle', async () => {
   const { io } = bench
   await tidyContent(io, never)
   const hashes = vi.spyOn(io.blobs, 'hashes')
@@ -122,7 +122,7 @@ it('looks through all content only while something happens', async () => {
   expect(hashes).toHaveBeenCalled()
 })
 
-it('keeps the image of a job until that is over, also when its name has another image', async () => {
+it("keeps a job's image until the job is final, even if the tag has moved", async () => {
   const [config, layer] = [await bench.put('config'), await bench.put('layer')]
   const { record } = await bench.job('j-1', 'FAILED')
   const image = { reference: 'moved:1', architecture: 'amd64', config, layers: [layer] }

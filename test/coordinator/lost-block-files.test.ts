@@ -3,7 +3,7 @@ import { resolveJobRequest } from '../../src/coordinator/io/submit.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 
-it('takes no job of a block whose file is gone, until that is pushed again', async () => {
+it('rejects jobs for a block with a missing file until it is pushed again', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { spec } = simulatedJob('j-aaaaaaaaaaaaaaaa')

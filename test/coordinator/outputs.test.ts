@@ -11,7 +11,7 @@ afterEach(async () => {
   await bench.close()
 })
 
-it('an output with more names than the memory should hold ends its job with a reason', async () => {
+it('rejects output whose paths exceed the memory limit', async () => {
   const outputs = new OutputCollector(bench.io, 'j-a', new AbortController().signal, 2000)
   const write = async (i: number): Promise<void> => {
     await outputs.write(`${'long/'.repeat(100)}${i}`, (async function* () {})())
@@ -22,7 +22,7 @@ it('an output with more names than the memory should hold ends its job with a re
   outputs.end()
 })
 
-it('so does one with more folders than a disk should get, as an archive in one result can name them', async () => {
+it('rejects output with too many directories', async () => {
   const outputs = new OutputCollector(bench.io, 'j-a', new AbortController().signal)
   const write = async (i: number): Promise<void> =>
     await outputs.write(`${i}/${'a/'.repeat(499)}x`, (async function* () {})())
@@ -33,7 +33,7 @@ it('so does one with more folders than a disk should get, as an archive in one r
   outputs.end()
 })
 
-it('has the long lists of results of one user in memory one by one, while short ones go on', async () => {
+it('loads one long result list per user at a time without blocking short ones', async () => {
   const file = await bench.put('')
   let reading = 0
   vi.spyOn(bench.io.blobs, 'open').mockImplementation(async function* () {

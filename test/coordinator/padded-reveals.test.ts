@@ -11,7 +11,7 @@ import { Bench } from './support.ts'
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const REF = { sha256: 'a'.repeat(64), size: 1 }
 
-/** Returns the memory that the reveal came in. */
+/** Returns a weak reference to the reveal's receive buffer. */
 function receivePadded(inbox: RevealInbox): WeakRef<object> {
   const [attempt, hash] = [{ jobId: JOB, chunk: 0, epoch: 0 }, new Uint8Array(32)]
   const shown = { attempt, resultHash: hash, nonce: hash, exitCode: 0, attestation: new Uint8Array(64) }
@@ -22,7 +22,7 @@ function receivePadded(inbox: RevealInbox): WeakRef<object> {
   return new WeakRef(frame.messages[0]?.reveal?.nonce.buffer as object)
 }
 
-it('a reveal that waits for its list keeps none of the padding that it came with', async () => {
+it('a reveal awaiting its file list does not retain frame padding', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const lease = { epoch: 0, worker: 'w', trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, expiresAt: 1e12 }

@@ -11,19 +11,19 @@ const side = Array(1000).fill(0)
 it.each([
   ['replicate', { n: 1_000_000 }],
   ['params', { grid: { x: side, y: side } }]
-])('lets other work go on while it counts very many chunks of "%s"', async (builtin, partitioner) => {
+])('yields to the event loop while counting chunks of "%s"', async (builtin, partitioner) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { user, spec } = simulatedJob('j-1')
   const planned = { ...spec, partitioner: { builtin }, params: { ...spec.params, partitioner } }
-  // the time is noticed only where something else has a turn
+  // The deadline fires only if the count yields.
   const signal = deadline(100)
   await expect(countChunks(bench.io, { user, spec: planned }, undefined, signal)).rejects.toMatchObject({
     name: 'TimeoutError'
   })
 })
 
-it('a chunk that cannot be stored while the next one is read fails the job, and does not end the process', async () => {
+it('fails without an unhandled rejection when a chunk cannot be stored', async () => {
   const bench = await Bench.open()
   const unheard = vi.fn()
   process.on('unhandledRejection', unheard)
@@ -40,7 +40,7 @@ it('a chunk that cannot be stored while the next one is read fails the job, and 
   expect(unheard).not.toHaveBeenCalled()
 })
 
-it('makes no chunks of whole files on a full disk: they need no content there, but records', async () => {
+it('refuses whole-file chunks on a full disk because their records need space', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job('j-1', 'PARTITIONING')
@@ -50,7 +50,7 @@ it('makes no chunks of whole files on a full disk: they need no content there, b
   expect(bench.posted).toEqual([])
 })
 
-it('reads the input of few plans of one user at a time, and lets no other user wait for them', async () => {
+it('limits concurrent plans per user without blocking other users', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const { spec } = simulatedJob('j-1')

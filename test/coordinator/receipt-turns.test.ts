@@ -6,7 +6,7 @@ import { Bench } from './support.ts'
 it.each([
   [50_000, 1],
   [1, 4]
-])('makes few receipts with %i output files of one user at a time, as the list is in memory', async (outputs, most) => {
+])('limits per-user concurrency for receipts with %i output files', async (outputs, most) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const ids = ['j-a', 'j-b', 'j-c', 'j-d', 'j-e', 'j-removed', 'j-other']

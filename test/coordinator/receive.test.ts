@@ -14,7 +14,7 @@ import { Bench } from './support.ts'
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const CHUNKS = 20
 
-describe('reveals that point to more', () => {
+describe('RevealInbox', () => {
   let bench: Bench
   let receiver: RevealInbox
   beforeEach(async () => {
@@ -87,7 +87,7 @@ describe('reveals that point to more', () => {
     })
   }
 
-  it('are fetched one at a time of one worker, once each, and of another meanwhile', async () => {
+  it('fetches each list once, serially per worker and concurrently across workers', async () => {
     let now = 0
     const most = { w1: 0, all: 0 }
     const running = new Map<string, number>()
@@ -121,7 +121,7 @@ describe('reveals that point to more', () => {
     expect(shown).toContain('out-19.bin')
   })
 
-  it('keep no job for hours when they come slowly, one after the other', async () => {
+  it('bounds the total wait for a series of slow lists', async () => {
     let next = 0
     bench.fetch = async (_, __, into) => {
       bench.now += 50_000
@@ -133,7 +133,7 @@ describe('reveals that point to more', () => {
     expect(bench.now - began).toBeLessThan(120_000)
   })
 
-  it('do not wait for those of other workers that come slowly', async () => {
+  it('does not block a worker behind slow ones', async () => {
     const slow = ['s1', 's2', 's3', 's4', 's5']
     const chunk = bench.io.state.jobs.get(JOB)?.chunks[0] ?? expect.fail()
     const [first] = chunk.attempts
@@ -155,7 +155,7 @@ describe('reveals that point to more', () => {
     await posted('message', 1 + slow.length)
   })
 
-  it('of one host are read one after the other, with time for others in between', async () => {
+  it('serializes and throttles the lists of one host', async () => {
     const long = Buffer.from(
       JSON.stringify(Array.from({ length: 5000 }, (_, i) => ({ path: `${i}`, size: 1, sha256: 'a'.repeat(64) })))
     )
@@ -176,7 +176,7 @@ describe('reveals that point to more', () => {
     expect(performance.now() - began).toBeGreaterThan(990)
   })
 
-  it('are asked for again when the way breaks off, and held against the worker when the content is bad', async () => {
+  it('retries after a connection failure and blames the worker for corrupt content', async () => {
     bench.fetch = () => Promise.reject(new NightshiftError('NS_E_UNREACHABLE', 'it fell silent'))
     receive('w1', reveal('w1', 3))
     await posted('reveal-lost', 1)
@@ -192,7 +192,7 @@ describe('reveals that point to more', () => {
     expect(bad?.kind === 'message' && bad.message.reveal?.nonce.every(byte => byte === 0)).toBe(true)
   })
 
-  it('are asked for again when the disk is full, which is no fault of the worker', async () => {
+  it('retries on a full disk without blaming the worker', async () => {
     const full = vi.spyOn(DiskReserve.prototype, 'admit').mockRejectedValue(noSpace('the coordinator'))
     bench.fetch = async (_, __, into) => {
       await into.put(list(3))
@@ -204,7 +204,7 @@ describe('reveals that point to more', () => {
     full.mockRestore()
   })
 
-  it('wait for a full disk, and so do the files of results: honest workers lose no pay by it', async () => {
+  it('waits for disk space for lists and result files, so workers lose no pay', async () => {
     let isFull = true
     const waiting: (() => void)[] = []
     vi.spyOn(DiskReserve.prototype, 'room').mockImplementation(async () => {
@@ -241,7 +241,7 @@ describe('reveals that point to more', () => {
     })
   })
 
-  it('are not fetched when the database has no room for what they list', async () => {
+  it('skips the fetch when the database has no space for the list', async () => {
     const { size = 0 } = reveal('w1', 3).reveal?.fileList ?? {}
     const full = vi.spyOn(DiskReserve.prototype, 'admit').mockImplementation(async bytes => {
       if (bytes > 10 * size) throw noSpace('the coordinator')
@@ -253,7 +253,7 @@ describe('reveals that point to more', () => {
     expect(fetch).not.toHaveBeenCalled()
   })
 
-  it('count also when the disk is too full for the files that came with them', async () => {
+  it('accepts a reveal whose inline files do not fit on disk', async () => {
     const full = vi.spyOn(DiskReserve.prototype, 'admit').mockRejectedValue(noSpace('the coordinator'))
     const { fileList: _, ...plain } = reveal('w1', 3).reveal as Reveal
     const inline = Uint8Array.from(Buffer.from('done'))
@@ -263,7 +263,7 @@ describe('reveals that point to more', () => {
     full.mockRestore()
   })
 
-  it('are not fetched while lists of results that disagree fill the memory', async () => {
+  it('skips the fetch while disputed lists exhaust the memory budget', async () => {
     const fetched: string[] = []
     bench.fetch = async (peer, _, into) => {
       fetched.push(peer)
@@ -286,27 +286,24 @@ describe('reveals that point to more', () => {
     expect(fetched).toEqual(['w1'])
   })
 
-  it.each(['fetched', 'in the message itself'])(
-    'take no more memory with long paths than with many files (%s)',
-    async way => {
-      const job = bench.io.state.jobs.get(JOB) ?? expect.fail()
-      const path = 'ā'.repeat(1024)
-      const files = Array.from({ length: 8191 }, () => ({ path, size: 0, sha256: 'a'.repeat(64) }))
-      for (const chunk of job.chunks) {
-        job.active.add(chunk.index)
-        for (const attempt of chunk.attempts)
-          if (chunk.index !== 3) attempt.result = { value: attempt.worker, files, attestation: '' }
-      }
-      const shown = reveal('w1', 3).reveal as Reveal
-      const own = files
-        .slice(0, 100)
-        .map(file => ({ path: file.path, content: { sha256: new Uint8Array(32), size: 0, inline: new Uint8Array() } }))
-      receive('w1', { reveal: way === 'fetched' ? shown : { ...shown, fileList: undefined, files: own } })
-      await posted('reveal-lost', 1)
+  it.each(['fetched', 'in the message itself'])('counts path length against the memory budget (%s)', async way => {
+    const job = bench.io.state.jobs.get(JOB) ?? expect.fail()
+    const path = 'ā'.repeat(1024)
+    const files = Array.from({ length: 8191 }, () => ({ path, size: 0, sha256: 'a'.repeat(64) }))
+    for (const chunk of job.chunks) {
+      job.active.add(chunk.index)
+      for (const attempt of chunk.attempts)
+        if (chunk.index !== 3) attempt.result = { value: attempt.worker, files, attestation: '' }
     }
-  )
+    const shown = reveal('w1', 3).reveal as Reveal
+    const own = files
+      .slice(0, 100)
+      .map(file => ({ path: file.path, content: { sha256: new Uint8Array(32), size: 0, inline: new Uint8Array() } }))
+    receive('w1', { reveal: way === 'fetched' ? shown : { ...shown, fileList: undefined, files: own } })
+    await posted('reveal-lost', 1)
+  })
 
-  it('leave nothing behind: no list, and no lock on a file that came after its job had ended', async () => {
+  it('leaks neither the list nor a lock on a file that arrives after its job ended', async () => {
     const small = Buffer.from('a small result')
     const sha256 = createHash('sha256').update(small).digest()
     const whole: Message = {
@@ -341,7 +338,7 @@ describe('reveals that point to more', () => {
     expect(await bench.io.blobs.has(sha256.toString('hex'))).toBe(false)
   })
 
-  it('stay readable for a worker that shows the same list as one whose list was just read', async () => {
+  it('handles two workers revealing the same list', async () => {
     bench.fetch = async (peer, ref, into) => {
       await into.put(list(0), { expect: ref.sha256 })
       if (peer === 'w2')
@@ -358,10 +355,10 @@ describe('reveals that point to more', () => {
     })
   })
 
-  it.each(['comes', 'never comes'])('remove no output that was named as a list which %s', async way => {
+  it.each(['comes', 'never comes'])('keeps an output whose hash is claimed for a list that %s', async way => {
     let output: BlobRef | undefined
     bench.fetch = async (_, __, into) => {
-      // its job ends while the worker takes its time
+      // The output's job ends during the fetch.
       output = await bench.io.blobs.put(list(3))
       if (way !== 'comes') throw new NightshiftError('NS_E_UNREACHABLE', 'it fell silent')
       await into.put(list(3))
@@ -371,11 +368,11 @@ describe('reveals that point to more', () => {
     expect(await bench.has(output ?? expect.fail())).toBe(true)
   })
 
-  it('are not read where they name other content that is here, and say that it is small', async () => {
+  it('does not read an existing blob claimed as a list with an understated size', async () => {
     const { sha256 } = await bench.io.blobs.put(Buffer.alloc(1_000_000))
     const open = vi.spyOn(bench.io.blobs, 'open')
     bench.fetch = async (_, ref, into) => {
-      // as the network does
+      // Like the real fetch.
       if (!(await into.has(ref.sha256))) await into.put(Buffer.alloc(ref.size))
     }
     const fileList = { sha256: fromHex(sha256), size: 10, inline: new Uint8Array() }
@@ -385,7 +382,7 @@ describe('reveals that point to more', () => {
     expect(await bench.io.blobs.has(sha256)).toBe(true)
   })
 
-  it.each(['is here', 'comes with them'])('have no files with the hash of larger content that %s', async way => {
+  it.each(['is here', 'comes with them'])('rejects a file that understates the size of content that %s', async way => {
     const large = Buffer.alloc(1_000_000)
     const sha256 = createHash('sha256').update(large).digest('hex')
     if (way === 'is here') await bench.io.blobs.put(large)
@@ -401,7 +398,7 @@ describe('reveals that point to more', () => {
     expect(bench.posted).toMatchObject([{ kind: 'results-stored', stored: false, unavailableAt: ['w1'] }])
   })
 
-  it('leave none of their files where one is false', async () => {
+  it('keeps no inline files if one has a wrong hash', async () => {
     const known = await bench.io.blobs.put(Buffer.from('known'))
     const texts = Array.from({ length: 30 }, (_, i) => `file ${i}`)
     const hashes = texts.map(text => createHash('sha256').update(text).digest('hex'))
@@ -420,7 +417,7 @@ describe('reveals that point to more', () => {
     for (const sha256 of hashes) expect(await bench.io.blobs.has(sha256)).toBe(false)
   })
 
-  it('are ignored when nobody asked for them', () => {
+  it('ignores unsolicited reveals', () => {
     receive('w2', reveal('w1', 3))
     expect(bench.posted).toEqual([])
   })

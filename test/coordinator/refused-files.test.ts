@@ -13,7 +13,7 @@ afterEach(async () => {
   await bench.close()
 })
 
-it('files of results that came to nothing go while their job runs, unless something else needs them', async () => {
+it('deletes unreferenced files of discarded results while the job runs', async () => {
   const texts = ['input', 'accepted', 'undecided', 'in a long list', 'junk']
   const files = await Promise.all(texts.map(async text => await bench.put(text)))
   const [input, accepted, undecided, inLongList] = files

@@ -30,7 +30,7 @@ async function inTurn(change: (turn: Turn) => void): Promise<void> {
   await runner.run(turn)
 }
 
-/** A result with these files is shown, and comes to nothing. */
+/** Reveals a result with these files, then discards it. */
 async function refuse(files: readonly FileRef[]): Promise<void> {
   const chunk = newChunk(job.chunks.length, await bench.put('input'), 1)
   const attempt: RevealedAttempt = {
@@ -50,8 +50,8 @@ const madeUp = (count: number): FileRef[] =>
     sha256: `${i}`.padStart(64, '0')
   }))
 
-// kept whole, those of one stranger took gigabytes an hour
-it.each([10, 1000])('a refused list of %i files is not kept, and its files go', async count => {
+// Retaining them would let one untrusted worker use gigabytes per hour.
+it.each([10, 1000])('deletes a discarded list of %i files along with the files', async count => {
   const junk = await bench.put('junk')
   await refuse([junk, ...madeUp(count), junk])
   expect((await LONG_LISTS.values(bench.io.store).next()).done).toBe(true)

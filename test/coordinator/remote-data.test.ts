@@ -8,7 +8,7 @@ import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { heapBytes } from '../support/memory.ts'
 import { Bench } from './support.ts'
 
-it('has one long list of a user in memory while a server is slow, and little beside it', async () => {
+it('holds one long output list per user in memory while the destination is slow', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const file = await bench.put('')
@@ -45,36 +45,33 @@ it('has one long list of a user in memory while a server is slow, and little bes
 it.each([
   [8 * 1024 ** 2, 16],
   [64 * 1024 ** 2, 4]
-])(
-  'sends few files of %i bytes of one user at a time, as they are in memory, and small ones beside them',
-  async (size, most) => {
-    const bench = await Bench.open()
-    onTestFinished(async () => await bench.close())
-    const file = await bench.put('')
-    const stop = new AbortController()
-    const begun: number[] = []
-    const write: RemoteStore['write'] = async (_path, _data, size) => {
-      begun.push(size)
-      await vi.waitUntil(() => stop.signal.aborted)
-    }
-    const openPlace = async () => ({ name: 'slow', store: { write } as RemoteStore })
-    const steps = []
-    for (const [i, bytes] of [...Array<number>(6).fill(size), 1].entries()) {
-      const job = await bench.job(`j-${i}`, 'DELIVERING')
-      Object.assign(job.record, { outputs: 4, spec: { ...job.record.spec, dataDestination: {} } })
-      const files = ['a', 'b', 'c', 'd'].map(path => ({ ...file, path, size: bytes }))
-      await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
-      steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))
-    }
-    await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4)
-    const count = begun.filter(bytes => bytes === size).length
-    stop.abort()
-    await Promise.all(steps)
-    expect(count).toBe(most)
+])('limits concurrent uploads of %i bytes per user without blocking small ones', async (size, most) => {
+  const bench = await Bench.open()
+  onTestFinished(async () => await bench.close())
+  const file = await bench.put('')
+  const stop = new AbortController()
+  const begun: number[] = []
+  const write: RemoteStore['write'] = async (_path, _data, size) => {
+    begun.push(size)
+    await vi.waitUntil(() => stop.signal.aborted)
   }
-)
+  const openPlace = async () => ({ name: 'slow', store: { write } as RemoteStore })
+  const steps = []
+  for (const [i, bytes] of [...Array<number>(6).fill(size), 1].entries()) {
+    const job = await bench.job(`j-${i}`, 'DELIVERING')
+    Object.assign(job.record, { outputs: 4, spec: { ...job.record.spec, dataDestination: {} } })
+    const files = ['a', 'b', 'c', 'd'].map(path => ({ ...file, path, size: bytes }))
+    await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
+    steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))
+  }
+  await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4)
+  const count = begun.filter(bytes => bytes === size).length
+  stop.abort()
+  await Promise.all(steps)
+  expect(count).toBe(most)
+})
 
-it('makes no folder of a bucket a repository that git obeys', async () => {
+it('renames output files that would form a git repository in the bucket', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const file = await bench.put('')
@@ -91,7 +88,7 @@ it('makes no folder of a bucket a repository that git obeys', async () => {
   expect(written.sort()).toEqual(['.git.off/config', 'a.txt', 'bare/HEAD.off'])
 })
 
-it('has few long lists of input of one user in memory while a server is slow, and short ones beside them', async () => {
+it('limits long input listings per user without blocking short ones', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const stop = new AbortController()
@@ -130,14 +127,14 @@ async function fetchedPaths(...paths: readonly string[]): Promise<readonly strin
   return files.map(({ path }) => path)
 }
 
-it('spells the name of an input as engines do, which say by it where their chunks are', async () => {
+it('normalizes input paths to NFC, as engines do', async () => {
   expect(await fetchedPaths('e\u0301.txt')).toEqual(['\u00e9.txt'])
 })
 
 it.each([
   ['a', 'a'],
   ['\u00e9', 'e\u0301']
-])('takes no input that has both %s and %s', async (first, second) => {
+])('rejects an input with the duplicate paths %s and %s', async (first, second) => {
   await expect(fetchedPaths(first, 'b', second)).rejects.toMatchObject({
     code: 'NS_E_INPUT_UNREADABLE',
     message: `the place has ${first} twice, maybe in two spellings`

@@ -7,9 +7,9 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { isKept } from '../support/memory.ts'
 import { Bench } from './support.ts'
 
-// Removed jobs count against no limit of their user, so any number of them can wait for a clean-up.
+// Removed jobs count against no quota, so the number awaiting cleanup is unbounded.
 
-it('a job that is removed while it waits for the clean-up after another one leaves the memory', async () => {
+it('the cleanup queue does not retain a removed job', async () => {
   const bench = await Bench.open()
   const runner = new EffectRunner(bench.io)
   let goOn = (): void => undefined
@@ -34,14 +34,14 @@ it('a job that is removed while it waits for the clean-up after another one leav
   expect(await isKept(removed)).toBe(false)
 })
 
-it('erases removed jobs with the input files of one in memory at a time: each start would do it again', async () => {
+it('loads one input list at a time when erasing removed jobs', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const input = await bench.put('input')
   const ids = ['j-a', 'j-b', 'j-c', 'j-d']
   await bench.io.store.batch(ids.map(id => JOB_SPECS.put(id, { ...simulatedJob(id).spec, source: [input] })))
   const lists: WeakRef<object>[] = []
-  // a spy would keep them
+  // A spy would retain the lists.
   const decode = JOB_SPECS.decode.bind(JOB_SPECS)
   onTestFinished(() => void Reflect.deleteProperty(JOB_SPECS, 'decode'))
   JOB_SPECS.decode = text => {

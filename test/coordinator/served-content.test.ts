@@ -3,10 +3,10 @@ import { InFlight } from '../../src/coordinator/in-flight.ts'
 import { contentOfLeases } from '../../src/coordinator/io/content/served-content.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 
-it('a worker may fetch what its leases are about, and a request for anything else looks at none of them', () => {
+it('authorizes only leased content, without scanning the leases', () => {
   const inFlight = new InFlight()
   const [JOB, LEASES, SLOTS] = ['j-aaaaaaaaaaaaaaaa', 1000, 256]
-  // two chunks can have the same input
+  // Two chunks can share an input.
   for (let chunk = 0; chunk < LEASES; chunk++) inFlight.add(`${JOB}/${chunk}/1`, `input ${chunk >> 1}`, SLOTS, 0)
   const spec = { app: { hash: '', files: [{ path: 'main.py', size: 1, sha256: 'app' }] } }
   const job = { chunks: [], task: { ref: { sha256: 'task' } }, record: { spec } }

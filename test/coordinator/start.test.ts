@@ -5,7 +5,7 @@ import { Turn } from '../../src/coordinator/turn.ts'
 import { newPayerChannel, owe } from '../../src/billing/ledger/payment-channel.ts'
 import { Bench } from './support.ts'
 
-describe('a coordinator that was away', () => {
+describe('a coordinator after an outage', () => {
   let bench: Bench
   beforeEach(async () => {
     bench = await Bench.open()
@@ -14,7 +14,7 @@ describe('a coordinator that was away', () => {
     await bench.close()
   })
 
-  it('takes no lease from a worker that could not be heard while it lasted', async () => {
+  it('does not expire leases for heartbeats missed during the outage', async () => {
     const { state } = bench.io
     const [loadedAt, ttl] = [1_000_000, state.config.leaseTtlMs]
     const job = await bench.job('j-open', 'RUNNING', await bench.put('input'))
@@ -34,7 +34,7 @@ describe('a coordinator that was away', () => {
       }
     ]
     job.active.add(0)
-    // longer than a task may take
+    // Longer than the task timeout.
     const awayMs = 3_600_000
     const startedAt = loadedAt + awayMs
     handleCoordinatorEvent(new Turn(state, startedAt), { kind: 'start' })
@@ -46,12 +46,12 @@ describe('a coordinator that was away', () => {
     const wokeAt = startedAt + awayMs
     tick(wokeAt)
     expect(chunk.attempts).toMatchObject([{ worker: 'w1', state: 'RUNNING' }])
-    // it waits for as long as a tenth of the time that the task has taken
+    // The grace period is a tenth of the task's elapsed time.
     for (let ms = 0; ms <= awayMs / 4; ms += 1000) tick(wokeAt + ms)
     expect(chunk.attempts).toMatchObject([{ worker: 'w1', state: 'EXPIRED' }])
   })
 
-  it('waits for results that were late when it went away until their workers are back', async () => {
+  it('waits for late results until their workers reconnect', async () => {
     const { state } = bench.io
     const [storedAt, startedAt] = [1_000_000, 1_600_000]
     const job = await bench.job('j-open', 'RUNNING', await bench.put('input'))
@@ -93,7 +93,7 @@ describe('a coordinator that was away', () => {
     expect(job.late.size).toBe(0)
   })
 
-  it('sends no receipt to a worker that has yet to show its last one, which an old copy of the ledger may lack', () => {
+  it('sends no receipt before the worker resumes, since a restored ledger may be stale', () => {
     const { state } = bench.io
     const owed = [{ holdId: 'a'.repeat(32), amount: 1n }]
     state.channels.set('w1', owe(newPayerChannel(state.self, 'w1'), owed))

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { JobListeners } from '../../src/coordinator/io/job-logs.ts'
 import { StepProgress } from '../../src/coordinator/io/step-progress.ts'
 
-it('a step of a job shows how much it has read, and tells those who watch once a second', async () => {
+it('reports the bytes read by a step to listeners once a second', async () => {
   let now = 0
   const changes = new JobListeners()
   const steps = new StepProgress({ now: () => now }, changes)

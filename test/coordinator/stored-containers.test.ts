@@ -10,10 +10,10 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 
 it.each([
-  ['a member no more, where the owner has taken the yes back', 'eve', NOT_OPENED, 0],
-  ['a member while the yes holds', 'eve', undefined, 1],
+  ['a member after revocation', 'eve', NOT_OPENED, 0],
+  ['a member with approval', 'eve', undefined, 1],
   ['its owner', 'local', NOT_OPENED, 1]
-])('a coordinator runs the container of a stored job of %s', async (_, user, exposure, runs) => {
+])('rechecks container approval for a stored job of %s', async (_, user, exposure, runs) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const record = simulatedJob('j-stored')

@@ -29,14 +29,14 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { namedSigner } from '../support/signer.ts'
 
-/** A coordinator's real stores with the services its steps work with; what they post is collected. */
+/** Coordinator I/O over real stores, with a stub transport. Records posted events. */
 export class Bench {
   readonly posted: CoordinatorEvent[] = []
-  /** milliseconds */
+  /** In milliseconds. */
   now = 100_000_000
-  /** what the workers answer */
+  /** Stub for fetches from workers. */
   fetch: Transport['fetch'] = () => Promise.reject(new Error('no worker is connected'))
-  /** by jobs to come */
+  /** Blocks referenced by future jobs. */
   readonly blocksNamed = new Set<string>()
   onPost: (event: CoordinatorEvent) => void = () => undefined
   readonly io: CoordinatorIo
@@ -136,7 +136,7 @@ export class Bench {
     await rm(this.#dir, { recursive: true, force: true })
   }
 
-  /** A job with one chunk of this input and result, as the store has it. */
+  /** Creates a job and, given an input, stores one chunk with its result. */
   async job(id: string, state: JobRecord['state'], input?: BlobRef, result: readonly FileRef[] = []): Promise<Job> {
     const job = newJob({ ...simulatedJob(id), state, createdAt: this.now })
     this.io.state.jobs.set(id, job)

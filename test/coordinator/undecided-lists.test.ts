@@ -20,7 +20,7 @@ function asked(worker: string, epoch: number): Attempt {
 it.each([
   [12, 'long', 1000],
   [20, 'short', 200]
-])('a host with %d long lists undecided waits with a %s one, and another does not', async (lists, _, length) => {
+])('a host with %d undecided long lists has a %s one deferred, while other hosts proceed', async (lists, _, length) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -43,7 +43,7 @@ it.each([
   await vi.waitFor(() => expect(workers.map(lastOf)).toEqual(['reveal-lost', 'message']))
 })
 
-it('what a host has undecided in the job of a member keeps none of its results from other users', async () => {
+it("a host's undecided files in one user's job do not block its results for other users", async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const jobs = [await bench.job('j-bbbbbbbbbbbbbbbb', 'RUNNING'), await bench.job(JOB, 'RUNNING')] as const
@@ -65,7 +65,7 @@ it('what a host has undecided in the job of a member keeps none of its results f
   expect(ends()).toEqual(['reveal-lost', 'message'])
 })
 
-it('undecided files are counted again only when so many have come that a host may have too many', async () => {
+it('recounts undecided files only when a host may be over quota', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -89,14 +89,14 @@ it('undecided files are counted again only when so many have come that a host ma
   expect(counts).toHaveBeenCalledTimes(2)
 })
 
-it('named workers have room for a long list when strangers have taken all, and not without end', async () => {
+it('reserves a bounded list quota for allowlisted workers', async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
   const result = { value: '', attestation: '', files: Array<FileRef>(100_000).fill(FILE) }
   const files = Array.from({ length: 1000 }, (_, i) => ({ path: `f${i}`, content: refToWire(FILE) }))
   const bytes = new Uint8Array(32)
-  /** Resolves with the number of long lists that are taken of a worker while nothing is decided. */
+  /** Counts the long lists accepted from a worker while nothing is decided. */
   const listsOf = async (worker: string, trusted = false): Promise<number> => {
     for (let taken = 0; ; taken++) {
       const chunk = job.chunks.length
@@ -118,7 +118,7 @@ it('named workers have room for a long list when strangers have taken all, and n
   expect(await listsOf('own', true)).toBe(2)
 })
 
-it('a worker that shows other bytes under the hash of a file does not keep it beyond its removed job', async () => {
+it("a reveal with a forged hash cannot pin a removed job's file", async () => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const file = await bench.put('input')

@@ -16,7 +16,7 @@ it.each<[string, (hasFiles: boolean, run: number) => TaskOutcome, string | undef
   ['gets no answer when its files cannot be placed', hasFiles => (hasFiles ? throwing() : YES), 'failed'],
   ['counts when the sandbox failed once', (_, run) => (run === 0 ? BROKEN : YES), 'yes'],
   ['waits while the sandbox runs nothing', () => BROKEN, undefined]
-])('a result for a checker %s', async (_, outcomeOf, verdict) => {
+])('a result sent to the result checker %s', async (_, outcomeOf, verdict) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job('j-1', 'RUNNING', await bench.put('input'))

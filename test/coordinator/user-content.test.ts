@@ -15,7 +15,7 @@ import { Bench } from './support.ts'
 
 const never = new AbortController().signal
 
-describe('the content of a member', () => {
+describe("a member's content", () => {
   let bench: Bench
   let content: ContentAccess
   beforeEach(async () => {
@@ -44,7 +44,7 @@ describe('the content of a member', () => {
     return count
   }
 
-  it('is theirs for a day after they sent it, also where the job of another keeps it longer', async () => {
+  it("is accessible for a day after upload, even if another user's job retains it longer", async () => {
     const file = await upload('eve', 'guess')
     await jobOf('ada', 'j-ada', 'RUNNING', file)
     await after(23 * 60)
@@ -56,7 +56,7 @@ describe('the content of a member', () => {
   it.each([
     ['eve', 'local'],
     ['local', 'eve']
-  ])('sent by %s does not go with a job of %s that has the same', async (sender, other) => {
+  ])('uploaded by %s survives the cleanup of a job of %s with the same input', async (sender, other) => {
     const file = await upload(sender, 'same')
     bench.now += 1000
     await upload(other, 'same')
@@ -69,14 +69,14 @@ describe('the content of a member', () => {
     expect(await bench.has(file)).toBe(false)
   })
 
-  it('ends with their job, whatever others keep, and does not come back when an older job ends', async () => {
+  it('becomes inaccessible when their job ends, and stays so when an older job ends', async () => {
     const file = await upload('eve', 'guess')
     await jobOf('ada', 'j-ada', 'RUNNING', file)
     const older = await jobOf('eve', 'j-older', 'COMPLETED', file)
     bench.now += 1000
     await upload('eve', 'guess')
     await removeJobContent(bench.io, [await jobOf('eve', 'j-eve', 'COMPLETED', file)], never)
-    // it may be for several jobs
+    // The upload may be meant for several jobs.
     expect(await hasEve(file)).toBe(true)
     await after(11)
     await removeJobContent(bench.io, [older], never)
@@ -84,7 +84,7 @@ describe('the content of a member', () => {
     expect((await viewChunk(bench.io, older.record, 0)).input.isHere).toBe(false)
   })
 
-  it('goes a day later where it was sent again during the pass that would have deleted it', async () => {
+  it('is kept another day if uploaded again during garbage collection', async () => {
     const file = await upload('eve', 'again')
     vi.spyOn(bench.io.images, 'list').mockImplementationOnce(async () => await upload('eve', 'again').then(() => []))
     await after(25 * 60)
@@ -93,14 +93,14 @@ describe('the content of a member', () => {
     expect(await bench.has(file)).toBe(false)
   })
 
-  it('is theirs for as long as their job needs it as input', async () => {
+  it('stays accessible while their job needs it as input', async () => {
     const file = await upload('eve', 'input')
     await jobOf('eve', 'j-eve', 'FAILED', file)
     await after(48 * 60)
     expect(await hasEve(file)).toBe(true)
   })
 
-  it('has the pieces of a job until its end, and its output until it is removed', async () => {
+  it('includes chunks until the job ends, and output until it is removed', async () => {
     const [piece, output] = [await bench.put('piece'), await bench.put('output')]
     const job = await bench.job('j-eve', 'RUNNING', piece)
     Object.assign(job.record, { user: 'eve' })
@@ -117,7 +117,7 @@ describe('the content of a member', () => {
     expect(await recordCount()).toBe(0)
   })
 
-  it('is not noted on a full disk, where what was noted before stays theirs', async () => {
+  it('gets no new grants on a full disk, but keeps existing ones', async () => {
     const [output, piece] = [await bench.put('output'), await bench.put('piece')]
     const { record } = await bench.job('j-eve', 'FAILED', piece)
     Object.assign(record, { user: 'eve' })
@@ -129,7 +129,7 @@ describe('the content of a member', () => {
     expect([await hasEve(output), await recordCount()]).toEqual([true, 2])
   })
 
-  it('does not stay where the disk is too full to note it', async () => {
+  it('is deleted if the disk is too full to record the upload', async () => {
     const file = await bench.put('in vain')
     await bench.io.blobs.delete(file.sha256)
     vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
@@ -145,7 +145,7 @@ describe('the content of a member', () => {
     ],
     ['send it to a full disk', 'NS_E_DISK', async () => await upload('eve', 'input')],
     ['ask a full disk for it', 'NS_E_DISK', async (file: FileRef) => await content.reserve('eve', file.sha256)]
-  ])('does not stay for good where they %s while its job is erased', async (_, code, ask) => {
+  ])('does not leak if they %s while its job is erased', async (_, code, ask) => {
     const file = await bench.put('input')
     const job = await jobOf('eve', 'j-eve', 'FAILED', file)
     await bench.io.store.batch([JOB_SPECS.put('j-eve', job.record.spec)])
@@ -160,7 +160,7 @@ describe('the content of a member', () => {
     expect(await bench.has(file)).toBe(false)
   })
 
-  it('is told to the reader of its results once the disk has room again', async () => {
+  it('appears in the result stream once disk space is available', async () => {
     const piece = await bench.put('piece')
     const job = await bench.job('j-eve', 'FAILED', piece)
     Object.assign(job.record, { user: 'eve' })
@@ -176,7 +176,7 @@ describe('the content of a member', () => {
   it.each([
     ['in their job', 'eve', {}],
     ['for a checker in a job of the owner', 'local', { unacceptedOf: 'host' }]
-  ])('does not grow by a result that their worker names %s, and cannot send', async (_, user, more) => {
+  ])('excludes a file that their worker claims %s but cannot send', async (_, user, more) => {
     const secret = await bench.put('the salary of ada')
     Object.assign((await bench.job('j-eve', 'RUNNING')).record, { user })
     const result = { jobId: 'j-eve', chunk: 0, value: 'v', files: [secret], from: ['w'], ...more }
@@ -191,7 +191,7 @@ describe('the content of a member', () => {
     expect(await isStored()).toBe(false)
     sent = 'the salary of ada'
     expect(await isStored()).toBe(true)
-    // once is enough for a job
+    // One proof of possession per job is enough.
     sent = undefined
     expect(await isStored()).toBe(true)
   })

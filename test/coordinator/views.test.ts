@@ -17,7 +17,7 @@ async function openAccess(): Promise<{ state: CoordinatorState; access: Coordina
   return { state: bench.io.state, access: new CoordinatorAccess(bench.io) }
 }
 
-it('to show many running jobs takes one look at all others', async () => {
+it('scans the open jobs once for many job views', async () => {
   const { state, access } = await openAccess()
   let looks = 0
   Object.assign(state, {
@@ -48,7 +48,7 @@ it('to show many running jobs takes one look at all others', async () => {
   expect(looks).toBe(2)
 })
 
-it('to show many machines takes one look at what is held against them', async () => {
+it('scans the incidents once for many worker views', async () => {
   const { state, access } = await openAccess()
   let looks = 0
   for (let i = 0; i < MANY; i++) {

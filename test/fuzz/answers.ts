@@ -16,7 +16,7 @@ interface Answer {
   readonly breaksOff: boolean
 }
 
-/** A server on loopback that answers what it was told to, by path. */
+/** A loopback server with scripted responses by path. */
 async function scripted(): Promise<{
   readonly host: string
   answer: (path: string) => Answer
@@ -58,10 +58,7 @@ const VIEW = {
 }
 const REFUSAL = { error: { code: 'NS_E_JOB_UNKNOWN', message: 'there is no job j-a', remedy: 'look at the list' } }
 
-/**
- * What comes back from whatever listens where the coordinator's address says: documents, refusals, lines, and the
- * stream of events.
- */
+/** Fuzzes the API client with documents, errors, NDJSON and event streams. */
 export async function answers(): Promise<Target> {
   const rig = await scripted()
   const client = new ApiClient({ url: `http://${rig.host}`, token: 'token' })
@@ -113,7 +110,7 @@ export async function answers(): Promise<Target> {
   }
 }
 
-/** What a registry, and the login service it names, answer. */
+/** Fuzzes the responses of a registry and its token service. */
 export async function logins(): Promise<Target> {
   const rig = await scripted()
   const documents = [

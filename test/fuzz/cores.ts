@@ -11,7 +11,7 @@ import type { Target } from './run.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const CHUNKS = 12
-/** messages one network is given before the next one takes its place */
+/** Messages fed to a network before it is replaced. */
 const OF_ONE = 400
 
 /** A coordinator and workers in the middle of a job. */
@@ -24,10 +24,7 @@ function busyNetwork(seed: number): SimulatedNetwork {
   return network
 }
 
-/**
- * The cores themselves: whatever passes the checks of the wire, from a peer that may say anything, breaks neither them
- * nor the ledger.
- */
+/** No message that passes wire validation may crash a core or unbalance the ledger. */
 export function cores(): Target {
   let network = busyNetwork(1)
   let fed = 0
@@ -48,7 +45,7 @@ export function cores(): Target {
   }
 }
 
-/** A message about an attempt there may be, changed somewhere, that the wire would let through. */
+/** A mutated message about a plausible attempt, or undefined if it fails wire validation. */
 function plausible(dice: Dice): Message | undefined {
   const message = structuredClone(dice.pick(SAMPLES)) as Record<string, Record<string, unknown>>
   for (const body of Object.values(message)) {

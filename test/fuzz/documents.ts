@@ -40,7 +40,7 @@ const TEMPLATE = {
   config: { taskTimeout: '60', jobTimeout: 0, retries: 3, isTestJob: 'true' }
 }
 
-/** JSON that a person wrote: text, then the canonical noun or a sentence. */
+/** A target for user-written JSON, which must be normalized or rejected with a NightshiftError. */
 function json(name: string, sample: unknown, read: (value: Record<string, unknown>, text: string) => unknown): Target {
   return {
     name,
@@ -69,7 +69,7 @@ export function templates(): Target {
   return json('templates', TEMPLATE, value => normaliseTemplate(value, 'template.json'))
 }
 
-/** Short texts with a grammar: image names and amounts of money. */
+/** Fuzzes the parsers for image references and amounts. */
 export function words(): Target {
   const names = ['python:3.12-slim', '127.0.0.1:5000/team/app:1', `docker.io/library/app@sha256:${'a'.repeat(64)}`]
   return {
@@ -108,7 +108,7 @@ export function imageDocuments(): Target {
   }
 }
 
-/** Whole archives of images, changed anywhere: headers, documents and layers. */
+/** Fuzzes image archives: headers, documents and layers. */
 export async function archives(): Promise<Target> {
   const image = makeImage([
     await tar([{ name: 'bin/app', content: 'hello' }]),
@@ -135,7 +135,7 @@ export async function archives(): Promise<Target> {
   }
 }
 
-/** Task specifications, as a worker reads them from a coordinator it does not know. */
+/** Fuzzes task specifications from an untrusted coordinator. */
 export function specs(): Target {
   const file = Buffer.from('the app')
   const sha256 = createHash('sha256').update(file).digest('hex')

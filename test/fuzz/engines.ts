@@ -24,14 +24,14 @@ const PARAMS: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   csv: { delimiter: ';' },
   zip: {}
 }
-/** What the engines for texts expect; the others get tables. */
+/** Seed inputs for the text engines; the others get a table. */
 const TEXTS: Readonly<Record<string, Buffer>> = {
   extract: Buffer.from('{"a": [{"b": "\\u00fc\\""}, 1.0, []], "c": {"d": null}}'),
   time: Buffer.from('2026-01-31T12:30:45Z a\n at b\nJan  1 00:00:00 c\n31/Jan/2026:12:30:45 +0100 d\n1769859045 e'),
   logs: Buffer.from('2026-01-31T12:30:45Z a\n at b\n2026-01-31 13:30:45,123 c'),
   document: Buffer.from('---\na: b\n---\n# A\n\n- b\n  ```\n# c\n```\na|b\n-|-\n\nD\n===\n<div>')
 }
-/** More chunks than this are as good as any number. */
+/** More chunks add no coverage. */
 const ENOUGH = 2000
 
 function input(dice: Dice, name: string): Record<string, Uint8Array> {

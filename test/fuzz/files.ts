@@ -27,7 +27,7 @@ async function folder(): Promise<{ readonly dir: string; readonly close: () => P
   }
 }
 
-/** Folders of blocks: manifest, parameter schema and template, each changed at times. */
+/** Fuzzes a block directory's manifest, parameter schema and template. */
 export async function blockFolders(): Promise<Target> {
   const { dir, close } = await folder()
   await mkdir(join(dir, 'app'))
@@ -89,8 +89,8 @@ export async function identities(): Promise<Target> {
 }
 
 /**
- * Mirrors of a database: bytes changed, or a line changed and everything after it chained anew, as somebody who can
- * write there would.
+ * Fuzzes database mirrors: mutates bytes, or edits a line and recomputes the hash chain as an attacker with write
+ * access would.
  */
 export async function mirrors(): Promise<Target> {
   const { dir, close } = await folder()
@@ -132,7 +132,7 @@ function rechained(dice: Dice, text: string): string {
   const lines = text.split('\n').filter(line => line !== '')
   const bad = dice.whole(0, lines.length - 1)
   let hash: string = CHAIN_START
-  // the lines of a file of batches go on from what its first line names, not from that line's own hash
+  // A batch file's chain continues from the hash given in its header, not from the header's own hash.
   return lines
     .map((line, i) => {
       const { hash: own, ...body } = JSON.parse(line) as { hash: string; chain?: string; batchesAfter?: number }
@@ -145,7 +145,7 @@ function rechained(dice: Dice, text: string): string {
     .join('')
 }
 
-/** Exported journals: a line changed, or the text. */
+/** Fuzzes exported journals line by line. */
 export async function journals(): Promise<Target> {
   const { dir, close } = await folder()
   const file = join(dir, 'journal.ndjson')

@@ -6,10 +6,10 @@ import { targets } from './targets.ts'
 const FRAMES = FULL ? 1_000_000 : 700
 const SEED = 20_261
 
-describe('whatever comes in', () => {
+describe('fuzzing', () => {
   for (const { name, open } of targets) {
     it(
-      `${name}: is taken, or refused in the one way it may be, and leaves nothing behind`,
+      `${name}: accepts or cleanly rejects each input, without leaking memory`,
       async () => {
         const { inputs, taken, grownBy } = await fuzz(await open(), FRAMES, SEED)
         expect(taken).toBeGreaterThan(0)

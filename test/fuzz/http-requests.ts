@@ -4,14 +4,14 @@ import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 
 export const TOKEN = 'token-of-the-fuzzer'
 
-/** An HTTP API of a real node, and what a person could ask of it. */
+/** A real node's HTTP API, with seed requests. */
 export interface Served {
   readonly server: FastifyInstance
   readonly routes: readonly Route[]
-  /** what stands for a path's parameters */
+  /** Values for path parameters. */
   readonly names: Readonly<Record<string, string>>
   readonly queries: readonly Readonly<Record<string, string>>[]
-  /** bodies that are right, by method and route: bytes are content that is uploaded */
+  /** Valid bodies by method and route. Byte arrays are uploads. */
   readonly samples: Readonly<Record<string, unknown>>
 }
 
@@ -20,7 +20,7 @@ interface Route {
   readonly url: string
 }
 
-/** Every route there is, from what fastify prints of them: a tree, a path's part a line. */
+/** Lists all routes by parsing Fastify's printed route tree. */
 export function routesOf(server: FastifyInstance, least: number): readonly Route[] {
   const parts: string[] = []
   const routes = server
@@ -31,7 +31,7 @@ export function routesOf(server: FastifyInstance, least: number): readonly Route
       const depth = indent.length / 4
       parts.length = depth
       parts[depth] = part
-      // files of the page that describes the API, which a library serves
+      // Wildcard routes are the API documentation's static files, served by a library.
       return methods === undefined || part.endsWith('*')
         ? []
         : methods.split(', ').map(method => ({ method, url: parts.join('') }))
@@ -39,11 +39,11 @@ export function routesOf(server: FastifyInstance, least: number): readonly Route
   const unknown = routes.filter(({ method, url }) => !server.hasRoute({ method: method, url }))
   if (routes.length < least || unknown.length > 0)
     throw new Error(`the routes are not read right: ${JSON.stringify(unknown.length > 0 ? unknown : routes)}`)
-  // These would run what the fuzzer makes up.
+  // These would execute fuzzer-generated commands.
   return routes.filter(({ url }) => !/\/(map|commands)$/.test(url))
 }
 
-/** A node that is opened anew after so many requests: what it keeps must not grow with all of them. */
+/** Reopens a node every `requests` requests to bound its state. */
 export async function renewed<N extends { readonly close: () => Promise<void> }>(
   open: () => Promise<N>,
   requests: number
@@ -68,7 +68,7 @@ function text(dice: Dice, plain: string): string {
   return dice.chance(0.75) ? plain : Buffer.from(mutateBytes(dice, Buffer.from(plain))).toString('latin1')
 }
 
-/** As it could stand in a request line: what is odd is escaped, and the escapes are broken at times. */
+/** Percent-encodes a URL component, occasionally adding an invalid escape. */
 function escaped(dice: Dice, part: string): string {
   const safe = encodeURIComponent(part).replaceAll('%3A', ':').replaceAll('%40', '@')
   return dice.chance(0.02) ? `${safe}%zz` : safe
@@ -81,7 +81,7 @@ export interface Request {
   readonly payload?: string | Buffer
 }
 
-/** A request for one of the routes, with something in it changed. */
+/** A mutated request for a random route. */
 export function requestOf(dice: Dice, { routes, names, queries, samples }: Served): Request {
   const route = dice.pick(routes)
   const path = route.url.replaceAll(/:(\w+)/g, (_, key: string) => escaped(dice, text(dice, names[key] ?? 'x')))
@@ -125,7 +125,7 @@ export function requestOf(dice: Dice, { routes, names, queries, samples }: Serve
   }
 }
 
-/** Sends it. Throws for a refusal that is none of those documented. */
+/** Sends the request. Throws on an undocumented error response. */
 export async function answerTo(
   server: FastifyInstance,
   request: Request
@@ -136,7 +136,7 @@ export async function answerTo(
   return { what, taken: status < 400, status, body }
 }
 
-/** The one shape of a refusal: a status of 400 to 499 with a code, a sentence, and at times what to do. */
+/** An error response must be a 4xx with a code and a message; the remedy is optional. */
 export function checkRefusal(what: string, status: number, body: string, isHead: boolean): void {
   if (status >= 500) throw new Error(`${what} was answered ${status}: ${body.slice(0, 500)}`)
   if (isHead) return

@@ -9,10 +9,10 @@ import { createLogger } from '../../src/util/logger.ts'
 import { answerTo, renewed, requestOf, routesOf, type Served, TOKEN } from './http-requests.ts'
 import type { Target } from './run.ts'
 
-/** Requests one start of the worker gets: the next one begins with what these made it keep. */
+/** Requests between restarts. Persisted state carries over. */
 const OF_ONE = 500
 const LONGEST_PAUSE_MS = 366 * 86_400_000
-/** A worker that drains does so until it ends: of the requests to drain, so many are made. */
+/** Fraction of drain requests that are sent, since draining lasts until the next restart. */
 const DRAINS = 0.02
 const COMMON = { listen: ['/ip4/127.0.0.1/tcp/0'], mdns: false, profile: 'local', log: createLogger('silent') } as const
 
@@ -21,7 +21,7 @@ interface Rig extends Served {
   readonly close: () => Promise<void>
 }
 
-/** A worker that knows a coordinator and has no sandboxes: nothing of its API is about what runs in them. */
+/** Starts a connected worker without sandboxes, which its API does not need. */
 async function openRig(dataDir: string, peers: readonly string[]): Promise<Rig> {
   const node = await startWorker({
     ...COMMON,
@@ -48,7 +48,7 @@ async function openRig(dataDir: string, peers: readonly string[]): Promise<Rig> 
   }
 }
 
-/** What every answer to the owner holds, whatever was said to the worker before. */
+/** Checks the invariants of every status response. */
 function checkStatus(what: string, body: string): void {
   const { role, state, until, uptimeMs } = JSON.parse(body) as {
     role?: unknown
@@ -65,7 +65,7 @@ function checkAnswer(what: string, path: string, body: string): void {
   if (path === '/v1/computing/status' || /^\/v1\/owner\/(pause|resume|finish|drain)$/.test(path))
     checkStatus(what, body)
   else if (path === '/metrics') {
-    // only of Node's own figures some have no value at times
+    // Only Node's own metrics may be NaN.
     const odd = body
       .split('\n')
       .find(line => !/^(|#.*|nightshift_\w+(\{.*\})? (-?\d[\d.e+-]*|\+Inf)|nightshift_nodejs_\w+ Nan)$/.test(line))
@@ -74,7 +74,7 @@ function checkAnswer(what: string, path: string, body: string): void {
     throw new Error(`${what} was answered in another shape: ${body.slice(0, 500)}`)
 }
 
-/** Every route of a real worker's API, with bodies, queries and headers changed. */
+/** Fuzzes bodies, queries and headers on every route of a real worker. */
 export async function workerHttp(): Promise<Target> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-fuzz-'))
   const coordinator = await startCoordinator({

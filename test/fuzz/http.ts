@@ -22,7 +22,7 @@ import {
 import { mutateBytes } from './mutate.ts'
 import type { Target } from './run.ts'
 
-/** Requests one coordinator gets: it keeps every job, so memory is measured over several. */
+/** A coordinator retains every job, so it is replaced regularly to keep the leak check meaningful. */
 const OF_ONE = 500
 
 const QUERIES: readonly Readonly<Record<string, string>>[] = [
@@ -112,9 +112,9 @@ async function openRig(image: Uint8Array): Promise<Rig> {
   return {
     server,
     jobId: submitted.id,
-    // what a person could name: of jobs, blocks and content that are there
+    // An existing job, block and blob.
     names: { id: submitted.id, tag: 'words@1.0', sha256: blob.sha256 },
-    // their answers never end: one is among the requests to the port itself
+    // Event streams never end; `rawHttp` covers them.
     routes: routesOf(server, 20).filter(({ url }) => !/^\/v1\/\w+\/(live|events)$/.test(url)),
     queries: QUERIES,
     samples: {
@@ -136,7 +136,7 @@ async function openRig(image: Uint8Array): Promise<Rig> {
   }
 }
 
-/** A name that would make the coordinator ask somebody on the internet: tests do not. */
+/** Whether pulling this image would contact the internet, which tests must not do. */
 function leadsOut(name: unknown): boolean {
   try {
     return typeof name === 'string' && !isLoopback(parseReference(name).registry)
@@ -157,7 +157,7 @@ function named(body: unknown): unknown {
   }
 }
 
-/** The id of a job that was made; undefined for a list of jobs. */
+/** The id of the created job; undefined for a job list. */
 function idOf(body: string): string | undefined {
   return (JSON.parse(body) as { job?: { id: string } }).job?.id
 }
@@ -166,7 +166,7 @@ async function anImage(): Promise<Uint8Array> {
   return await archiveOf(makeImage([await tar([{ name: 'bin/app', content: 'hello' }])]), '127.0.0.1:1/app:1')
 }
 
-/** Every route of a real coordinator's API, with bodies, parameters, queries and headers changed. */
+/** Fuzzes bodies, parameters, queries and headers on every route of a real coordinator. */
 export async function http(): Promise<Target> {
   const image = await anImage()
   const rigs = await renewed(async () => await openRig(image), OF_ONE)
@@ -178,7 +178,7 @@ export async function http(): Promise<Target> {
       const request = requestOf(dice, rig)
       if (pulls(request) && leadsOut(named(request.payload))) return false
       const { taken, status, body } = await answerTo(rig.server, request)
-      // nobody waits for a job that goes on; the page has an address that ends alike
+      // Abort new jobs so that no request waits on them. A dashboard URL also ends in /jobs.
       const isOfJobs = request.url.startsWith('/v1/') && request.url.endsWith('/jobs')
       const made = status === 200 && body !== '' && isOfJobs ? idOf(body) : undefined
       if (made !== undefined)
@@ -194,10 +194,10 @@ export async function http(): Promise<Target> {
   }
 }
 
-/** How long a sender waits for an answer to what may not be a whole request, milliseconds. */
+/** How long to wait for a response to a possibly incomplete request. */
 const PATIENCE_MS = 200
 
-/** Bytes on the port itself: requests broken at any place. */
+/** Sends mutated raw requests to the HTTP port. */
 export async function rawHttp(): Promise<Target> {
   const rig = await openRig(await anImage())
   await rig.server.listen({ host: '127.0.0.1', port: 0 })
@@ -234,7 +234,7 @@ async function sent(port: number, bytes: Uint8Array): Promise<string> {
   socket.on('data', part => {
     parts.push(part)
   })
-  // a server may close while it is still being written to
+  // The server may close mid-write.
   socket.on('error', () => {
     socket.destroy()
   })
@@ -247,7 +247,7 @@ async function sent(port: number, bytes: Uint8Array): Promise<string> {
   return Buffer.concat(parts).toString('latin1')
 }
 
-/** The body of the first answer, whose length its head says. */
+/** The body of the first response, delimited by Content-Length. */
 function bodyIn(answer: string): string {
   const at = answer.indexOf('\r\n\r\n') + 4
   const [, length] = /content-length: (\d+)/i.exec(answer.slice(0, at)) ?? []

@@ -7,7 +7,7 @@ const { values } = parseArgs({
   options: {
     frames: { type: 'string', default: '100000' },
     seed: { type: 'string', default: '1' },
-    /** the first input; those of a target that keeps nothing can be tried one by one */
+    /** Replays one input by index. Reproducible for stateless targets. */
     input: { type: 'string' },
     target: { type: 'string', default: '' }
   }

@@ -38,7 +38,7 @@ const ODD: readonly unknown[] = [
 ]
 const ODD_KEYS = ['__proto__', 'constructor', 'toString', '', 'length', 'NAME', 'Id', 'x'.repeat(300)]
 
-/** Bytes with a few of them changed, cut, doubled or put in. */
+/** Applies a few random truncations, duplications, insertions or byte changes. */
 export function mutateBytes(dice: Dice, bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   let copy = new Uint8Array(bytes)
   for (let times = dice.whole(1, 4); times > 0; times--) {
@@ -74,7 +74,7 @@ function joined(...parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   return new Uint8Array(Buffer.concat(parts))
 }
 
-/** A JSON value with a few of its parts replaced, dropped, renamed or put in, wherever they are. */
+/** Replaces, drops, renames or inserts a few values at any depth. */
 export function mutateJson(dice: Dice, value: unknown): unknown {
   let changed = structuredClone(value)
   for (let times = dice.whole(1, 3); times > 0; times--) changed = changeOne(dice, changed, 0)
@@ -100,7 +100,7 @@ function changeOne(dice: Dice, value: unknown, depth: number): unknown {
   return fromEntries(entries.map(([key, item], i) => [key, i === at ? changeOne(dice, item, depth + 1) : item]))
 }
 
-/** As JSON.parse makes objects: `__proto__` is a key like any other. */
+/** Treats `__proto__` as an ordinary key, like JSON.parse. */
 function fromEntries(entries: readonly (readonly [string, unknown])[]): unknown {
   return Object.fromEntries(entries)
 }
@@ -112,7 +112,7 @@ function odd(dice: Dice, value: unknown): unknown {
   return dice.pick(ODD)
 }
 
-/** JSON text of a changed value, at times broken as text too. */
+/** Serializes a mutated value, occasionally corrupting the text too. */
 export function mutateText(dice: Dice, value: unknown): string {
   const text = JSON.stringify(mutateJson(dice, value)) ?? ''
   return dice.chance(0.15) ? Buffer.from(mutateBytes(dice, Buffer.from(text))).toString('utf8') : text

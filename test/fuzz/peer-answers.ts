@@ -11,15 +11,12 @@ import type { Target } from './run.ts'
 const [DHT, IDENTIFY] = ['/nightshift/kad/1.0.0', '/ipfs/id/1.0.0']
 const PATIENCE_MS = 500
 
-/** libp2p's class has this property, its type does not. */
+/** A property of libp2p's DHT class that its type omits. */
 interface Asking {
   readonly network: { sendRequest: (...about: unknown[]) => AsyncIterable<{ readonly name: string }> }
 }
 
-/**
- * What a node reads of peers that it has asked, or chosen as its relay, in the protocols of libp2p. Afterwards the node
- * must answer another.
- */
+/** Fuzzes relay, identify and DHT responses. The node must still answer another peer's ping afterwards. */
 export async function peerAnswers(): Promise<Target> {
   const [node, peer, other] = [await started(), await started(), await started()]
   const [address, own] = [multiaddr(peer.getMultiaddrs()[0]), multiaddr(node.getMultiaddrs()[0])]

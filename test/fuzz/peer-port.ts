@@ -63,7 +63,7 @@ export const field = (id: number, ...parts: Uint8Array[]): Uint8Array =>
 const opening = (protocol: string): Uint8Array =>
   Buffer.concat(['/multistream/1.0.0', protocol].map(line => withLength(Buffer.from(`${line}\n`))))
 
-/** What a peer may begin a stream with, by protocol. */
+/** Valid opening messages, by protocol. */
 function firstMessages(peer: NetworkNode): readonly (readonly [string, Uint8Array])[] {
   const address = multiaddr('/ip4/127.0.0.1/tcp/1').bytes
   const self = Buffer.concat([field(1, peer.peerId.toMultihash().bytes), field(2, address)])
@@ -87,7 +87,7 @@ export async function started(): Promise<NetworkNode> {
     profile: 'local',
     bans: { isBanned: () => false },
     traffic: new Traffic(),
-    // a changed address may be that of any host
+    // A mutated address could point at any host.
     policy: Object.assign(new DialPolicy(true), { mayDial: (to: Multiaddr) => endpointOf(to)?.ip === '127.0.0.1' }),
     dht: true,
     serveRelay: true
@@ -96,7 +96,7 @@ export async function started(): Promise<NetworkNode> {
   return node
 }
 
-/** A frame of the multiplexer with data, that opens a stream and ends it. */
+/** A yamux data frame that opens and closes a stream. */
 function wholeStream(id: number, content: Uint8Array): Uint8Array {
   const [SYN, FIN] = [1, 4]
   const head = Buffer.alloc(12)
@@ -107,8 +107,8 @@ function wholeStream(id: number, content: Uint8Array): Uint8Array {
 }
 
 /**
- * What a running node reads below its own messages: the opening of a connection, frames of the multiplexer, lengths,
- * and the protocols of libp2p. An input counts as taken when it is answered. Afterwards the node must answer another.
+ * Fuzzes the transport layers of a running node: handshake, multiplexer frames, length prefixes and libp2p protocols.
+ * An input counts as accepted if it gets a response. The node must still answer another peer's ping afterwards.
  */
 export async function peerPort(): Promise<Target> {
   const [node, peer, other] = [await started(), await started(), await started()]
@@ -129,7 +129,7 @@ export async function peerPort(): Promise<Target> {
     if (dice.chance(0.2)) {
       const frame = wholeStream(1_000_001, Buffer.concat([opening(protocol), withLength(message)]))
       connection.muxer.maConn.send(mutateBytes(dice, frame))
-      // the node may wait for the rest of a frame
+      // The node may be waiting for the rest of a frame.
       await connection.close()
       return false
     }

@@ -27,7 +27,7 @@ import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
 import { takes, takesLater } from './verdicts.ts'
 
-/** Codes that somebody sends with the wish to paste them: their check fits, what they say need not. */
+/** Fuzzes join codes with a valid checksum over a mutated payload. */
 export function joinCodes(): Target {
   const code = writeJoinCode({
     addresses: ['/ip4/192.0.2.7/tcp/4600', '/ip6/2001:db8::1/tcp/4600'],
@@ -47,7 +47,7 @@ export function joinCodes(): Target {
   }
 }
 
-/** Layers of images that are unpacked into folders: nothing may come to lie outside of them. */
+/** Fuzzes layer extraction, which must not write outside its directory. */
 export async function layers(): Promise<Target> {
   const parent = await mkdtemp(join(tmpdir(), 'nightshift-fuzz-'))
   const whole = await tar([
@@ -81,7 +81,7 @@ export async function layers(): Promise<Target> {
   }
 }
 
-/** Receipts of jobs, as somebody shows them: a line changed and sealed again, or the text. */
+/** Fuzzes job receipts by mutating and resealing a line, or corrupting the text. */
 export async function jobReceipts(): Promise<Target> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-fuzz-'))
   const file = join(dir, 'receipt.json')
@@ -124,7 +124,7 @@ const WORK = {
   resultHash: HASH
 }
 
-/** Evidence against a worker, as somebody shows it. */
+/** Fuzzes third-party evidence against a worker. */
 export function evidence(): Target {
   const ran = (worker: string, resultHash: string) => {
     const attestation = { ...WORK, worker, coordinator: 'c', resultHash, exitCode: 0 }
@@ -141,7 +141,7 @@ export function evidence(): Target {
   }
 }
 
-/** Receipts of workers, who sign whatever they like. */
+/** Fuzzes worker receipts with valid signatures over mutated content. */
 export function workerReceipts(): Target {
   const signer = namedSigner('w')
   const first = { channel: channelId('c', 'w'), seq: 1, prevHash: NO_RECEIPT_HASH, ledger: { seq: 1, hash: HASH } }

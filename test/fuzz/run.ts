@@ -2,15 +2,12 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Dice } from '../../src/cluster/chaos/dice.ts'
 
-/** One reader of what others send. */
+/** A parser of untrusted input. */
 export interface Target {
   readonly name: string
-  /** of so many inputs of the others, this one gets one: what costs much is tried less often */
+  /** Divides the input count, so that expensive targets run less often. */
   readonly every: number
-  /**
-   * Feeds one changed input. True when it was taken, false when it was refused as it should be; throws for anything
-   * else.
-   */
+  /** Feeds one mutated input. Returns true if accepted and false if cleanly rejected; throws otherwise. */
   readonly feed: (dice: Dice) => boolean | Promise<boolean>
   readonly close?: () => Promise<void>
 }
@@ -20,7 +17,7 @@ export interface Fuzzed {
   readonly inputs: number
   readonly taken: number
   readonly seconds: number
-  /** bytes more in use at the end than half way, each after a collection */
+  /** Heap growth in bytes over the second half of the run, measured after GC. */
   readonly grownBy: number
 }
 
@@ -32,20 +29,19 @@ function memoryInUse(): number {
   return process.memoryUsage().heapUsed
 }
 
-/** Every input has dice of its own, so that it can be made again without those before it. */
+/** Each input has its own random stream, so it can be replayed in isolation. */
 export function diceOf(seed: number, input: number): Dice {
   return new Dice(Math.imul(seed, 0x85ebca6b) ^ Math.imul(input + 1, 0x9e3779b1))
 }
 
-/** Inputs a target gets where one that costs little gets `frames`. */
+/** The input count for this target when a cheap one gets `frames`. */
 function inputsOf(target: Pick<Target, 'every'>, frames: number): number {
   return Math.max(30, Math.ceil(frames / target.every))
 }
 
 /**
- * Feeds a target from one seed.
- * @throws Error naming the input's number when the target throws what it must not, or when a rejection is left
- * unhandled
+ * Fuzzes a target from one seed.
+ * @throws Error with the input's index, on an unexpected exception or an unhandled rejection
  */
 export async function fuzz(target: Target, frames: number, seed: number, from = 0): Promise<Fuzzed> {
   const inputs = from + inputsOf(target, frames)

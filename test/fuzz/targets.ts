@@ -32,7 +32,7 @@ function listed(name: string, open: () => Target | Promise<Target>): Listed {
   return { name, open: async () => await open() }
 }
 
-/** Every reader of what comes from outside, to be opened one at a time. */
+/** Every parser of external input. Open one at a time. */
 export const targets: readonly Listed[] = [
   listed('control frames', control),
   listed('messages to the cores', cores),

@@ -2,7 +2,7 @@ import { NightshiftError } from '../../src/model/errors.ts'
 
 type Refusal = abstract new (...args: never[]) => Error
 
-/** Runs a reader: it takes its input, or refuses it with the one error it may. */
+/** Returns whether the parser accepts its input. Rethrows anything but the expected error class. */
 export function takes(read: () => unknown, refusal: Refusal): boolean {
   try {
     read()
@@ -13,7 +13,7 @@ export function takes(read: () => unknown, refusal: Refusal): boolean {
   }
 }
 
-/** The same for a reader that takes its time; its refusals are NightshiftErrors. */
+/** Async variant of `takes`, expecting a NightshiftError. */
 export async function takesLater(read: () => Promise<unknown>): Promise<boolean> {
   try {
     await read()
@@ -24,7 +24,7 @@ export async function takesLater(read: () => Promise<unknown>): Promise<boolean>
   }
 }
 
-/** A defect that was wrapped is a defect. */
+/** A wrapped internal error is still a bug. */
 function isTold(error: Error): boolean {
   return !(error instanceof NightshiftError) || (error.code !== 'NS_E_INTERNAL' && error.message !== '')
 }

@@ -33,7 +33,7 @@ import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
 import { takes, takesLater } from './verdicts.ts'
 
-/** Frames of the control protocol: of one message or a few, changed inside or as a whole. */
+/** Fuzzes control frames and the messages inside them. */
 export function control(): Target {
   const bodies = SAMPLES.map(sample => encodeBody(sample))
   return {
@@ -85,7 +85,7 @@ export function blobReplies(): Target {
   }
 }
 
-/** What peers ask to be dialled at. Nothing but the IP address they come from may follow. */
+/** Fuzzes dial-back requests. Only the requester's own IP may be dialled (SSRF). */
 export function dialBackRequests(): Target {
   const addresses = [
     '/ip4/192.0.2.7/tcp/4001',
@@ -106,7 +106,7 @@ export function dialBackRequests(): Target {
   }
 }
 
-/** What peers say of their attempts to dial back: it becomes part of what this node tells others of itself. */
+/** Fuzzes dial-back responses, which influence the addresses this node advertises. */
 export function dialBackResponses(): Target {
   const claims = ['/ip4/10.0.0.5/tcp/4001', '/ip6/2001:db8::1/tcp/4001']
   const addresses = [
@@ -135,7 +135,7 @@ export function dialBackResponses(): Target {
   }
 }
 
-/** Lists of peers: who is in one must have signed it. */
+/** Fuzzes peer lists. Each accepted record must be signed by its peer. */
 export async function peerLists(): Promise<Target> {
   const privateKey = await generateKeyPair('Ed25519')
   const peerId = peerIdFromPrivateKey(privateKey)
@@ -166,7 +166,7 @@ export async function peerLists(): Promise<Target> {
   }
 }
 
-/** What anybody can send to the port of mDNS. The library is given no more records than there is room for. */
+/** Fuzzes mDNS packets. None that declares more records than it can hold may reach the library. */
 export function localPackets(): Target {
   const sample = announcement('/ip4/192.168.0.2/tcp/4001')
   const LEAST_RECORD_BYTES = 11
@@ -182,7 +182,7 @@ export function localPackets(): Target {
   }
 }
 
-/** What any machine of the local network can say as a router. It may send this node to no other. */
+/** Fuzzes UPnP responses, which any LAN host can send. They must not redirect to another host (SSRF). */
 export function routers(): Target {
   const ip = '192.168.0.1'
   const answer = `HTTP/1.1 200 OK\r\nLOCATION: http://${ip}:5000/root.xml\r\n\r\n`
@@ -245,7 +245,7 @@ export function resultLists(): Target {
   }
 }
 
-/** What a sandbox says of a task: the app inside may have taken it over. */
+/** Fuzzes frames from a sandbox runner, which the app may have compromised. */
 export function runnerFrames(): Target {
   const frame = (kind: number, payload: Buffer): Buffer => {
     const head = Buffer.alloc(FRAME_HEADER)

@@ -38,7 +38,7 @@ async function all<T>(values: AsyncIterable<T>): Promise<T[]> {
 }
 
 describe('a collection', () => {
-  it('gives back what was put, bigints included, until it is deleted', async () => {
+  it('round-trips values, including bigints, and deletes them', async () => {
     const store = new MemoryStore()
     store.write(ACCOUNTS.put('a', { amount: 2n ** 80n, count: 1 }))
     expect(await ACCOUNTS.get(store, 'a')).toEqual({ amount: 2n ** 80n, count: 1 })
@@ -46,7 +46,7 @@ describe('a collection', () => {
     expect(await ACCOUNTS.get(store, 'a')).toBeUndefined()
   })
 
-  it('reads the entries under the first parts of a key, in the order of their numbers', async () => {
+  it('scans a key prefix in numeric order', async () => {
     const store = new MemoryStore()
     for (const index of [300, 2, 17]) store.write(CHUNKS.put(['job', index], `chunk ${index}`))
     store.write(CHUNKS.put(['job2', 1], 'another job'), ACCOUNTS.put('job', { amount: 0n, count: 0 }))
@@ -54,7 +54,7 @@ describe('a collection', () => {
     expect(await all(CHUNKS.values(store))).toHaveLength(4)
   })
 
-  it('yields keys that lead back to their values', async () => {
+  it('yields keys that can be passed to get', async () => {
     const store = new MemoryStore()
     store.write(CHUNKS.put(['job', 5], 'five'))
     for await (const [key, value] of CHUNKS.entries(store)) expect(await CHUNKS.get(store, key)).toBe(value)

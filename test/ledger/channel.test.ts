@@ -33,7 +33,7 @@ const [payer, payee] = [namedSigner('payer'), namedSigner('payee')]
 const LEDGER = { seq: 7, hash: 'a'.repeat(64) }
 const id = (n: number): string => n.toString(16).padStart(32, '0')
 
-/** Both ends of a channel with a line between them that may lose and repeat what it carries. */
+/** Both ends of a payment channel, over a link that may drop or duplicate messages. */
 class Line {
   from: PayerChannel = newPayerChannel('payer', 'payee')
   to: PayeeChannel = newPayeeChannel('payer', 'payee')
@@ -53,7 +53,7 @@ class Line {
     this.from = issueReceipt(this.from, LEDGER, payer).channel
   }
 
-  /** Delivers a receipt by its bytes; returns what the payee makes of it. */
+  /** Delivers a serialized receipt and returns the payee's verdict. */
   deliver({ body, signature }: SignedReceipt): Taken {
     const signed = openReceipt(body, signature, payee)
     const taken = takeReceipt(this.to, signed, holdId =>
@@ -97,8 +97,8 @@ const step = fc.oneof(
   fc.record({ kind: fc.constant('ack' as const) })
 )
 
-describe('a channel of receipts', () => {
-  it('agrees on both sides whatever is lost, repeated or late', () => {
+describe('a payment channel', () => {
+  it('converges despite lost, duplicated and delayed messages', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
         const line = new Line()
@@ -129,7 +129,7 @@ describe('a channel of receipts', () => {
     )
   })
 
-  it('gives the same bytes for the same receipt, and any change in them shows', () => {
+  it('encodes receipts canonically and detects tampering', () => {
     const line = new Line()
     line.post(5n)
     line.issue()
@@ -148,19 +148,19 @@ describe('a channel of receipts', () => {
     expect(() => openReceipt('x'.repeat(200_000), signed.signature, payee)).toThrow('are allowed')
   })
 
-  it('does not read a text with many names, objects or lists', () => {
+  it('rejects a receipt with too many keys, objects or arrays', () => {
     const names = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`name${i}`, 0]))
     for (const many of [names, Array(1000).fill({}), Array(1000).fill([])])
       expect(() => openReceipt(JSON.stringify(many), '', payee)).toThrow('too many parts')
   })
 
-  it('does not read a list of anything but holds', () => {
+  it('rejects arrays of anything but hold ids', () => {
     const hold = `"${'a'.repeat(32)}"`
     for (const list of ['[689e280,689e280]', `[${hold},689e280]`, `{"covers":[${hold}],"more":["a","b"]}`])
       expect(() => openReceipt(list, '', payee)).toThrow('something else than holds')
   })
 
-  it('is bounded: many holds need several receipts, and nothing is issued to a payee that never acknowledges', () => {
+  it('bounds holds per receipt and unacknowledged receipts', () => {
     const line = new Line()
     for (let i = 0; i < MAX_COVERS + 1; i++) line.post(1n)
     line.issue()
@@ -190,7 +190,7 @@ describe('a channel of receipts', () => {
       by
     )
 
-  it('refuses what does not add up, each with its figures', () => {
+  it('rejects inconsistent receipts with a specific code', () => {
     const line = new Line()
     line.post(5n)
     for (const [change, code] of [
@@ -208,7 +208,7 @@ describe('a channel of receipts', () => {
     expect(() => openReceipt(stranger.body, stranger.signature, payee)).toThrow('signature')
   })
 
-  it('proves two receipts of one number to anybody, offline', async () => {
+  it('produces an equivocation proof that verifies offline', async () => {
     const key = await generateKeyPairFromSeed('Ed25519', new Uint8Array(32).fill(3))
     const self = peerIdFromPrivateKey(key).toString()
     const signer = nodeSigner(self, key.raw)
@@ -240,7 +240,7 @@ describe('a channel of receipts', () => {
     expect(takeReceipt(first.channel, make(9n, 2, first.channel.hash), () => undefined).kind).toBe('accepted')
   })
 
-  it('takes only countersignatures of the payee over receipts that were issued', () => {
+  it("accepts only the payee's countersignature on an issued receipt", () => {
     const line = new Line()
     line.post(5n)
     line.issue()
@@ -257,7 +257,7 @@ describe('a channel of receipts', () => {
     expect(acknowledge(after, ack, payer)).toBe(after)
   })
 
-  it('lets a payee that lost its records go on from its own countersignature, and from nothing else', () => {
+  it("restores a payee's lost state only from its own countersignature", () => {
     const line = new Line()
     line.post(5n)
     line.issue()
@@ -274,7 +274,7 @@ describe('a channel of receipts', () => {
     })
   })
 
-  it('carries a balance of before there were receipts', () => {
+  it('carries over a balance that predates receipts', () => {
     const line = new Line()
     line.posted = 100n
     line.from = owe(line.from, [carriedOver('payer', 'payee', 0, 100n)])

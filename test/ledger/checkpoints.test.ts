@@ -57,11 +57,11 @@ function transferOf(wanted: Step, i: number): Transfer | undefined {
   return wanted.kind === 'direct' ? { kind: 'direct', ...sides } : { kind: 'hold', holdId: `h${i}`, ...sides }
 }
 
-/** A ledger with its disk and its archive, kept as a coordinator keeps them. */
+/** A ledger with a database and an archive, maintained as in a coordinator. */
 class KeptLedger {
   readonly disk = new Map<string, string>()
   readonly archive = new MemoryArchive()
-  /** every entry there ever was */
+  /** The full history, including pruned entries. */
   readonly entries: Entry[] = []
   readonly signer = simulatedSigner('self')
   ledger = new Ledger(EMPTY_LEDGER)
@@ -74,7 +74,7 @@ class KeptLedger {
       { trusted: new Set(), user: 'local', defaultBudget: 0n, leaseTtlMs: 1, platforms: [] },
       this.ledger
     )
-    // there are no channels here: what is posted to peers is owed by nobody
+    // There are no payment channels here to match the amounts posted to peers.
     state.ahead.set('x', {} as never)
     return new LedgerKeeper({
       state,
@@ -98,7 +98,7 @@ class KeptLedger {
     }
   }
 
-  /** True when the rules allow it. */
+  /** Returns whether the transfer was accepted. */
   apply(key: string, at: number, transfer: Transfer): boolean {
     try {
       const { entry, writes } = this.ledger.apply({ key, at, incarnation: 1, transfers: [transfer] })
@@ -138,7 +138,7 @@ function plain(ledger: Ledger): unknown {
   return { accounts: sorted(used), holds: sorted(ledger.holds()), head: ledger.head }
 }
 
-describe('a ledger with checkpoints, whose old entries are archived', () => {
+describe('a ledger with checkpoints and an archive', () => {
   it('keeps its balances, holds and journal through checkpoints, pruning and restarts', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 100, size: 'max' }), async steps => {
@@ -186,7 +186,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     )
   }, 600_000)
 
-  it('does not open with anything in its database changed, dropped, added or swapped', async () => {
+  it('detects changed, dropped, added or swapped records on load', async () => {
     const made = fc.tuple(
       fc.array(step, { minLength: 20, maxLength: 80, size: 'max' }),
       fc.nat(),
@@ -251,7 +251,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     return kept
   }
 
-  it('finds a difference between memory and disk while it runs, and an entry that is gone from the disk', async () => {
+  it('detects a memory/disk mismatch or a missing entry at run time', async () => {
     const kept = filled(50)
     await kept.keep()
     kept.apply('more', 60, { kind: 'post', holdId: 'h1', ref: {} })
@@ -275,7 +275,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     })
   })
 
-  it('is vouched for by a signature, which no other balances fit', async () => {
+  it('binds the checkpoint signature to the balances', async () => {
     const kept = filled(30)
     const signer = namedSigner('node')
     const [write] = kept.ledger.takeCheckpoint(1, signer)
@@ -293,7 +293,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     ).rejects.toThrow('was signed by node, this node is other')
   })
 
-  it('vouches for no balances to which empty accounts of the same names were added', () => {
+  it('rejects balances with duplicate empty accounts', () => {
     const kept = filled(30)
     const [write] = kept.ledger.takeCheckpoint(1, kept.signer)
     const checkpoint = openCheckpoint(JSON.parse(write?.value ?? ''), kept.signer)
@@ -302,7 +302,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     expect(() => openBalancesLine(line, kept.signer)).toThrow('listed twice')
   })
 
-  it('vouches for no journal to whose lines something was added that no hash covers', async () => {
+  it('rejects journal lines with extra fields that no hash covers', async () => {
     const kept = filled(30)
     kept.checkpoint(1)
     const lines = await kept.lines()
@@ -317,7 +317,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
       await expect(checkJournal(journal, kept.signer)).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
   })
 
-  it('is not passed by a journal that begins with another one of the same entry', async () => {
+  it('rejects a journal that starts from a conflicting checkpoint', async () => {
     const signer = namedSigner('node')
     const lineAfter = (amount: bigint): string => {
       const kept = filled(30)
@@ -330,7 +330,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     await expect(checkJournal([lineAfter(500n)], signer, known)).rejects.toThrow('is of another journal')
   })
 
-  it('tells how many entries of a journal no checkpoint signs', async () => {
+  it('counts the entries that no checkpoint covers', async () => {
     const kept = filled(30)
     const unsigned = async (): Promise<number> =>
       (await checkJournal(journalLines(sourceOf(kept.disk), kept.archive), kept.signer)).unsigned
@@ -341,7 +341,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     expect(await unsigned()).toBe(1)
   })
 
-  it('is looked for in no journal with a malformed line, which is refused with a reason', async () => {
+  it('rejects a malformed journal line with NS_E_LEDGER', async () => {
     const kept = filled(30)
     const { value: first = '' } = await journalLines(sourceOf(kept.disk), kept.archive).next()
     const deep = `${String(first).slice(0, -1)},"more":${'['.repeat(100_000)}${']'.repeat(100_000)}}`
@@ -349,7 +349,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
       await expect(checkJournal([line], kept.signer)).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
   })
 
-  it('is signed by one node alone', async () => {
+  it('rejects checkpoints from two signers', async () => {
     const kept = filled(30)
     kept.checkpoint(1)
     kept.apply('more', 50, { kind: 'direct', debit: MINT, credit: 'user:a', amount: 1n, ref: {} })
@@ -358,7 +358,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     await expect(checkJournal(lines, kept.signer)).rejects.toThrow('both self and thief have signed')
   })
 
-  it('is rewound to any entry before', () => {
+  it('rewinds to an earlier checkpoint', () => {
     const kept = filled(40)
     const at = kept.ledger.snapshot()
     kept.checkpoint(0)
@@ -375,7 +375,7 @@ describe('a ledger with checkpoints, whose old entries are archived', () => {
     )
   })
 
-  it('is due after so many entries, or after a quiet hour with any', () => {
+  it('needs a checkpoint after enough entries or an idle hour', () => {
     const kept = filled(10)
     expect(checkpointIsDue(kept.ledger, 10, 10)).toBe(true)
     expect(checkpointIsDue(kept.ledger, 10, 11)).toBe(false)

@@ -11,7 +11,7 @@ import {
 const B = BASE_CREDIT
 
 describe('credit', () => {
-  it('starts at 1 BYC, grows by half of what was settled, and has an end', () => {
+  it('starts at 1 BYC and grows by half the settled amount, up to a cap', () => {
     expect(creditLimit(B, 0n, 0n)).toBe(3_600_000_000n)
     expect(creditLimit(B, 4n * B, 0n)).toBe(3n * B)
     expect(creditLimit(B, 10_000n * B, 0n)).toBe(50n * B)
@@ -19,7 +19,7 @@ describe('credit', () => {
     expect(creditLimit(B, 10_000n * B, 60n * B), 'jobs that were ended in a year').toBe(50n * B)
   })
 
-  it('asks at half, stops at the limit, disconnects at five quarters', () => {
+  it('requests settlement at half the limit, stops at the limit and disconnects at 1.25 times it', () => {
     expect(asksToSettle(B / 2n - 1n, B)).toBe(false)
     expect(asksToSettle(B / 2n, B)).toBe(true)
     expect(asksToSettle(0n, 0n)).toBe(false)
@@ -29,13 +29,13 @@ describe('credit', () => {
     expect(mustDisconnect((B * 5n) / 4n, 2, B)).toBe(true)
   })
 
-  it('takes one dear chunk on trust and never disconnects for it', () => {
+  it('allows a single chunk above the limit without disconnecting', () => {
     expect(beyondCredit(0n, 9n * B, B)).toBe(false)
     expect(beyondCredit(0n, 1n, 0n)).toBe(true)
     expect(mustDisconnect(9n * B, 1, B)).toBe(false)
   })
 
-  it('is never lost by more than the limit, or one chunk', () => {
+  it('bounds the loss by the limit or one chunk', () => {
     fc.assert(
       fc.property(fc.array(fc.bigInt(1n, 2n * B), { maxLength: 50 }), prices => {
         let outstanding = 0n

@@ -23,7 +23,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.record({ kind: fc.constantFrom('post' as const, 'void' as const), pick: fc.nat(20) })
 )
 
-/** The plainest model there is: what each account has and what is reserved, as numbers. */
+/** Reference model: a balance and a reserved amount per account. */
 class Model {
   readonly has = new Map<string, bigint>()
   readonly reserved = new Map<string, bigint>()
@@ -78,8 +78,8 @@ function transferOf(wanted: Step, i: number): Transfer {
   }
 }
 
-describe('the ledger against a plain model', () => {
-  it('agrees after every command, and balances to the unit', async () => {
+describe('the ledger', () => {
+  it('matches a reference model and balances after every command', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 100 }), async steps => {
         const ledger = new Ledger(EMPTY_LEDGER)
@@ -116,7 +116,7 @@ describe('the ledger against a plain model', () => {
     )
   }, 600_000)
 
-  it('tells a journal that was changed anywhere from one that was not', async () => {
+  it('detects tampering anywhere in the journal', async () => {
     const made = fc
       .array(step, { minLength: 5, maxLength: 40 })
       .map(steps => {
@@ -127,7 +127,7 @@ describe('the ledger against a plain model', () => {
               ledger.apply({ key: `k${i}`, at: i, incarnation: 1, transfers: [transferOf(wanted, i)] }).entry as Entry
             ]
           } catch {
-            // a step that the rules refuse writes no entry
+            // A rejected step writes no entry.
             return []
           }
         })
@@ -160,7 +160,7 @@ describe('the ledger against a plain model', () => {
     )
   }, 600_000)
 
-  it('writes entries as the very JSON that is read back, whatever their names hold', () => {
+  it('serializes entries exactly like JSON.stringify', () => {
     const text = fc.string({
       unit: fc.constantFrom('a', 'Z', ' ', '~', '"', '\\', '/', '\n', '\u007f', 'é', '\u2028', '\ud800', '😀')
     })
@@ -184,7 +184,7 @@ describe('the ledger against a plain model', () => {
     )
   })
 
-  it('applies a command whole or not at all', () => {
+  it('applies a command atomically', () => {
     const ledger = new Ledger(EMPTY_LEDGER)
     const issue: Transfer = { kind: 'direct', debit: MINT, credit: 'user:a', amount: 10n, ref: {} }
     const tooMuch: Transfer = { kind: 'direct', debit: 'user:b', credit: 'user:a', amount: 1n, ref: {} }
@@ -195,7 +195,7 @@ describe('the ledger against a plain model', () => {
     expect(ledger.head.seq).toBe(0)
   })
 
-  it('names a changed journal entry', () => {
+  it('detects a modified entry', () => {
     const { entry } = new Ledger(EMPTY_LEDGER).apply({
       key: 'k',
       at: 0,

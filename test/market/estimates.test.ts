@@ -23,7 +23,7 @@ const repeated = (
 }
 
 describe('calibration', () => {
-  it('finds out who is slower than it seems, and who is slower than others', () => {
+  it('measures slowness relative to the estimate and to other workers', () => {
     const { kappa, pace } = calibrationFor(
       repeated(5, { estimatedMs: 100, actualMs: 250, ranMs: 200, medianMs: 100 }),
       APP
@@ -32,7 +32,7 @@ describe('calibration', () => {
     expect(pace).toBeCloseTo(2)
   })
 
-  it('keeps κ between a half and four, whatever is measured', () => {
+  it('clamps κ between 0.5 and 4', () => {
     const positive = fc.double({ min: 0, max: 1e9, noNaN: true })
     fc.assert(
       fc.property(
@@ -51,7 +51,7 @@ describe('calibration', () => {
     )
   })
 
-  it('forgets an accident, and follows a change', () => {
+  it('damps an outlier and follows a lasting change', () => {
     let known = repeated(50, { estimatedMs: 100, actualMs: 100, ranMs: 100, medianMs: 100 })
     known = withMeasurement(known, APP, { estimatedMs: 100, actualMs: 10_000, ranMs: 100, medianMs: 100 }, 51)
     expect(calibrationFor(known, APP).kappa).toBeLessThan(1.31)
@@ -60,13 +60,13 @@ describe('calibration', () => {
     expect(calibrationFor(known, APP).kappa).toBeCloseTo(2, 1)
   })
 
-  it('takes the figures of other apps while an app has none', () => {
+  it("falls back to other apps' measurements for a new app", () => {
     const known = repeated(5, { estimatedMs: 100, actualMs: 300, ranMs: 100, medianMs: 100 })
     expect(calibrationFor(known, 'other:2').kappa).toBeCloseTo(3)
     expect(calibrationFor(undefined, APP)).toMatchObject({ kappa: 1, pace: 1, samples: 0 })
   })
 
-  it('remembers a bounded number of apps, the last ones', () => {
+  it('keeps only the most recent apps', () => {
     let known: Calibrations | undefined
     for (let i = 0; i < 100; i++)
       known = withMeasurement(known, `app:${i}`, { estimatedMs: 1, actualMs: 1, ranMs: 1, medianMs: 1 }, i)
@@ -96,7 +96,7 @@ describe('the expected time of a chunk', () => {
     expect(estimate({ ...base, inputBytes: 500_000, kappa: 2 })).toEqual({ plainMs: 1500, expectedMs: 3000 })
   })
 
-  it('counts more as a deadline comes near', () => {
+  it('weighs more as the deadline approaches', () => {
     expect(urgency(1000, undefined)).toBe(1)
     expect(urgency(1000, 10_000)).toBe(1)
     expect(urgency(1000, 250)).toBe(4)
@@ -104,8 +104,8 @@ describe('the expected time of a chunk', () => {
   })
 })
 
-describe('the choice of one in three', () => {
-  it('is the best of few, and of many never the same for all', () => {
+describe('bestOfThree', () => {
+  it('picks the best of a few candidates and spreads its picks over many', () => {
     const chance = chanceOf('seed')
     expect(bestOfThree([], () => 0, chance)).toBe(-1)
     for (let i = 0; i < 50; i++) expect(bestOfThree([3, 1, 2], cost => cost, chance)).toBe(1)
@@ -119,12 +119,12 @@ describe('the choice of one in three', () => {
       )
     )
     expect(chosen.size).toBeGreaterThan(5)
-    // the two worst of twenty are never the best of three
+    // The two worst can never be the best of three.
     expect(chosen.has(19)).toBe(false)
     expect(chosen.has(18)).toBe(false)
   })
 
-  it('draws three different ones, each as likely as any other', () => {
+  it('samples three distinct candidates uniformly', () => {
     fc.assert(
       fc.property(fc.integer({ min: 4, max: 30 }), fc.string(), (count, seed) => {
         const chance = chanceOf(seed)
@@ -155,7 +155,7 @@ describe('the choice of one in three', () => {
     for (const count of counts) expect(Math.abs(count - 1500)).toBeLessThan(200)
   })
 
-  it('is the same again for the same seed', () => {
+  it('is deterministic for a seed', () => {
     const row = (seed: string): number[] => Array.from({ length: 20 }, chanceOf(seed))
     expect(row('a')).toEqual(row('a'))
     expect(row('a')).not.toEqual(row('b'))
@@ -163,7 +163,7 @@ describe('the choice of one in three', () => {
 })
 
 describe('prefetch', () => {
-  it('never gives a worker more than its share of what is left, and never nothing', () => {
+  it("stays between one chunk and the worker's share of the remainder", () => {
     const input = fc.record({
       roundTripMs: fc.double({ min: 0, max: 10_000, noNaN: true }),
       chunkMs: fc.double({ min: 0, max: 1e6, noNaN: true }),
@@ -176,7 +176,7 @@ describe('prefetch', () => {
         expect(depth).toBeGreaterThanOrEqual(1)
         const share = given.chunksLeft / Math.max(1, given.workers)
         expect(depth).toBeLessThanOrEqual(Math.max(1, share))
-        // what takes much longer than a round trip waits at nobody
+        // Chunks much longer than a round trip should not queue at a worker.
         if (given.chunkMs > 2 * given.roundTripMs) expect(depth).toBeLessThanOrEqual(Math.max(1, share / 2))
       })
     )

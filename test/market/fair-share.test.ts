@@ -2,8 +2,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { equalShares, FairQueue } from '../../src/market/fair-share.ts'
 
-describe('equal shares of slots', () => {
-  it('give everything away while anybody wants it, and nobody less than an equal share that it wants', () => {
+describe('equalShares', () => {
+  it('is work-conserving and gives each party an equal share up to its demand', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
@@ -28,7 +28,7 @@ describe('equal shares of slots', () => {
   })
 })
 
-/** A machine of so many slots: runs of each party take as long as it says, one after the other as the queue decides. */
+/** Simulates a FairQueue over `slots` slots, with a fixed run time per party. */
 function play(
   slots: number,
   parties: Map<string, { runMs: number; from: number; until: number }>,
@@ -63,8 +63,8 @@ function play(
   return { given, idleMs }
 }
 
-describe("the queue for a machine's time", () => {
-  it('gives everyone as much of it however long their runs are, and leaves no slot idle', () => {
+describe('FairQueue', () => {
+  it('shares time equally regardless of run length, with no idle slots', () => {
     const party = fc.integer({ min: 10, max: 2000 })
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 4 }), fc.array(party, { minLength: 2, maxLength: 5 }), (slots, runs) => {
@@ -75,7 +75,7 @@ describe("the queue for a machine's time", () => {
           forMs
         )
         const equal = (forMs * slots) / runs.length
-        // nobody is further from an equal share than by the runs that are under way
+        // Runs in flight bound the deviation from an equal share.
         for (const time of given.values())
           expect(Math.abs(time - equal)).toBeLessThan(2 * slots * Math.max(...runs) * runs.length)
         expect(idleMs).toBe(0)
@@ -84,7 +84,7 @@ describe("the queue for a machine's time", () => {
     )
   })
 
-  it('lends what nobody else wants, and takes it back when somebody comes, who has saved nothing up', () => {
+  it('lends unused capacity and gives a late arrival no saved-up credit', () => {
     const { given } = play(
       2,
       new Map([
@@ -93,7 +93,7 @@ describe("the queue for a machine's time", () => {
       ]),
       60_000
     )
-    // alone for half of the time, shared for the other half
+    // Alone for the first half, shared for the second.
     expect(given.get('old')).toBeGreaterThan(88_000)
     expect(given.get('old')).toBeLessThan(92_000)
     expect(given.get('new')).toBeGreaterThan(28_000)

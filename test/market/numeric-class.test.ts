@@ -27,7 +27,7 @@ describe('the level of a CPU', () => {
 })
 
 describe('a numeric class', () => {
-  it('is what matters to the app: its platform, and GPUs where it uses them', () => {
+  it("covers only the app's platform, and GPUs if it uses them", () => {
     const advertised = numericClassOf({ ...MACHINE, gpus: [GPU] })
     expect(classFor(advertised, 'wasm', false)).toBe('x64 GenuineIntel v3; wasm=node-20')
     expect(classFor(advertised, 'docker', false)).toBe('x64 GenuineIntel v3')
@@ -52,7 +52,7 @@ describe('a numeric class', () => {
     )
   })
 
-  it('is bounded, and its parts cannot be forged by names', () => {
+  it('is bounded in length and resists separator injection', () => {
     const forged = numericClassOf({
       ...MACHINE,
       cpu: 'x; wasm=y',

@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest'
 import { prefetchDepth, withLease } from '../../src/market/estimate.ts'
 
 /**
- * A worker of one slot that runs chunks one after the other, leased at each commit to the depth its coordinator gives
- * it; how long its slot stood idle, and the last depth.
+ * Simulates a one-slot worker that is refilled to the prefetch depth at each commit. Returns the mean idle time per
+ * chunk and the final depth.
  */
 function feed(
   roundTripMs: number,
@@ -28,8 +28,8 @@ function feed(
   return { idleMs: idleMs / (chunks / 2), depth }
 }
 
-describe('the round trip of leases', () => {
-  it('is learned from slots that stood idle, so that they hardly do', () => {
+describe('the lease round-trip estimate', () => {
+  it('learns from idle slots and keeps idle time low', () => {
     fc.assert(
       fc.property(
         fc.double({ min: 1, max: 300, noNaN: true }),
@@ -41,7 +41,7 @@ describe('the round trip of leases', () => {
     )
   })
 
-  it('does not grow by waiting behind other leases, and keeps long chunks at one ahead', () => {
+  it('excludes queueing time, so long chunks are prefetched one ahead', () => {
     expect(feed(1, 100, 1000).depth).toBe(2)
     expect(feed(60, 10_000, 1000).depth).toBe(2)
   })

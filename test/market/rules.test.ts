@@ -52,12 +52,12 @@ const needs: RequirementsView = {
 }
 
 describe('matching', () => {
-  it('fits what is enough', () => {
+  it('accepts an offer that meets the requirements', () => {
     expect(mismatches(needs, offer)).toEqual([])
     expect(mismatches({ ...needs, gpus: ['a100'], isolation: 'namespaces' }, offer)).toEqual([])
   })
 
-  it('fits an app that asks for one core where a part of it is lent: it runs slowly', () => {
+  it('accepts a fractional core for a one-core app', () => {
     expect(mismatches(needs, { ...offer, cores: 0.4 })).toEqual([])
   })
 
@@ -73,7 +73,7 @@ describe('matching', () => {
     [{ runtime: 'kata' }, 'RUNTIME_MISSING'],
     [{ isolation: 'container' as const }, 'ISOLATION_TOO_WEAK'],
     [{ network: 'egress' }, 'NETWORK_REFUSED']
-  ])('says why %j does not fit, with the figures', (wanted, code) => {
+  ])('explains the mismatch for %j', (wanted, code) => {
     const [reason] = mismatches({ ...needs, ...wanted }, offer)
     expect(reason?.code).toBe(code)
     expect(reason?.text).toMatch(/offers|gives/)
@@ -97,7 +97,7 @@ describe('prices', () => {
 describe('an auction round', () => {
   const bid = (worker: string, price: bigint) => ({ worker, price, slots: 1, validUntil: 0 })
 
-  it('ends when everyone asked has answered, or in time', () => {
+  it('ends when all invited workers respond, or on timeout', () => {
     let round = openRound(1, 0, ['a', 'b', 'c'])
     round = withBid(round, bid('a', 10n), 100n)
     round = withRefusal(round, 'b', { code: 'BUSY', text: 'busy' })
@@ -108,7 +108,7 @@ describe('an auction round', () => {
 
   const byPrice = (entry: { price: bigint }) => ({ price: Number(entry.price), time: 0, failure: 0, executions: 0 })
 
-  it('ranks by expected cost, says who is needed, and gives everyone else a reason', () => {
+  it('ranks bids by expected cost and gives each loser a reason', () => {
     let round = openRound(1, 0, ['dear', 'cheap', 'silent', 'over'])
     round = withBid(round, bid('dear', 90n), 100n)
     round = withBid(round, bid('cheap', 10n), 100n)
@@ -130,7 +130,7 @@ describe('an auction round', () => {
     expect(closeRound(round, byPrice, 2).outcomes.get('dear')).toEqual({ kind: 'won' })
   })
 
-  it('prefers, at one price, who is faster and fails less', () => {
+  it('prefers the faster, more reliable worker at equal price', () => {
     const base = { price: 100, expectedMs: 1000, failureChance: 0.1, executions: 1, valuePerMs: 0.1 }
     const score = (change: Partial<typeof base> = {}): number => total(scoreTerms({ ...base, ...change }))
     expect(score()).toBeCloseTo(100 + 100 + 0.1 * 200)
@@ -148,15 +148,15 @@ describe('an auction round', () => {
   })
 })
 
-describe('prefetch and copies of late chunks', () => {
-  it('keeps one lease for long chunks, more for short ones, few near the end', () => {
+describe('prefetch and speculative execution', () => {
+  it('prefetches more for short chunks and less near the end', () => {
     expect(prefetchDepth({ roundTripMs: 5, chunkMs: 60_000, chunksLeft: 1000, workers: 2 })).toBe(2)
     expect(prefetchDepth({ roundTripMs: 60, chunkMs: 100, chunksLeft: 1000, workers: 2 })).toBe(2)
     expect(prefetchDepth({ roundTripMs: 60, chunkMs: 1, chunksLeft: 100_000, workers: 2 })).toBe(64)
     expect(prefetchDepth({ roundTripMs: 60, chunkMs: 1, chunksLeft: 3, workers: 2 })).toBe(1)
   })
 
-  it('doubles an attempt only when it is clearly late', () => {
+  it('treats only clearly late attempts as stragglers', () => {
     expect(isStraggler(1900, 100)).toBe(false)
     expect(isStraggler(2100, 100)).toBe(true)
     expect(isStraggler(14_000, 10_000)).toBe(false)

@@ -4,10 +4,10 @@ import { ERROR_CODES } from '../../src/model/errors.ts'
 import { REASON_CODES } from '../../src/model/reasons.ts'
 
 const ALL: readonly string[] = [...REASON_CODES, ...ERROR_CODES]
-/** Where codes are listed without being used: their definitions, and a type that repeats some of them. */
+/** Files that list codes without using them. */
 const DEFINITIONS = ['model/reasons.ts', 'model/errors.ts', 'model/task.ts']
 
-/** The program without its definitions of codes, what protocol buffers generate, and comments. */
+/** All source text except code definitions, generated protobuf code and comments. */
 async function program(): Promise<string> {
   const files = await readdir('src', { recursive: true })
   const used = files

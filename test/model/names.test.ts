@@ -12,6 +12,6 @@ it('exports each name from one file, so that a name has one meaning', async () =
       filesByName.set(name, (filesByName.get(name) ?? new Set<string>()).add(file))
   }
   const shared = Object.fromEntries([...filesByName].filter(([, files]) => files.size > 1))
-  // the program loads every command by this name
+  // The CLI loads every command by this name.
   expect(shared).toEqual({ define: expect.any(Set) })
 })

@@ -56,7 +56,7 @@ const refOf = (bytes: Uint8Array): BlobRef => ({
   size: bytes.length
 })
 
-/** Lends the input as a command does it. */
+/** Lends the input by hard link, as the CLI does. */
 async function lend(): Promise<BlobRef> {
   const name = randomUUID()
   await link(path, join(dir, 'lent', name))
@@ -65,7 +65,7 @@ async function lend(): Promise<BlobRef> {
   return ref
 }
 
-/** Starts on a chunk that an earlier release stored as parts of other content. */
+/** Restarts with a chunk that an earlier release stored as ranges of another blob. */
 async function borrow({ sha256, size }: BlobRef, of: string): Promise<void> {
   await content.close()
   await store.batch([BORROWED.put(sha256, { of, size, parts: PARTS })])
@@ -76,7 +76,7 @@ async function changed(): Promise<string> {
   return String((await stat(path, { bigint: true })).mtimeNs)
 }
 
-it('reads a lent file where it is, and copies its parts later, also after a restart', async () => {
+it('reads a lent file in place and copies its ranges later, across a restart', async () => {
   const whole = await lend()
   const part = refOf(PART)
   await borrow(part, whole.sha256)
@@ -86,7 +86,7 @@ it('reads a lent file where it is, and copies its parts later, also after a rest
   )
   expect([await stored.has(whole.sha256), await stored.has(part.sha256)]).toEqual([false, false])
 
-  // the owner may remove or replace the file: it keeps its second name
+  // The hard link survives if the owner removes or replaces the file.
   await rename(path, join(dir, 'other'))
   await rm(join(dir, 'other'))
   await content.close()
@@ -102,7 +102,7 @@ it('reads a lent file where it is, and copies its parts later, also after a rest
   expect(lost).toEqual([])
 })
 
-it('leaves nothing of a part that is being copied while it is deleted with its whole', async () => {
+it('leaks nothing when a range and its source are deleted during the copy', async () => {
   const [whole, part] = [await content.put(BYTES), refOf(PART)]
   await borrow(part, whole.sha256)
   let deleting: Promise<unknown> | undefined
@@ -117,7 +117,7 @@ it('leaves nothing of a part that is being copied while it is deleted with its w
   expect([await content.has(whole.sha256), await content.has(part.sha256)]).toEqual([false, false])
 })
 
-it('copies what somebody needs as a file at once, and once', async () => {
+it('copies content on demand, once, when a file path is needed', async () => {
   const whole = await lend()
   const part = refOf(PART)
   await borrow(part, whole.sha256)
@@ -127,7 +127,7 @@ it('copies what somebody needs as a file at once, and once', async () => {
   expect(await readdir(join(dir, 'lent'))).toEqual([])
 })
 
-it('a file that is copied while it is read is read to its end', async () => {
+it('completes a read that overlaps a copy', async () => {
   const { sha256 } = await lend()
   const read: Uint8Array[] = []
   for await (const bytes of content.open(sha256)) {
@@ -137,8 +137,8 @@ it('a file that is copied while it is read is read to its end', async () => {
   expect(Buffer.concat(read).equals(BYTES)).toBe(true)
 })
 
-it.each([false, true])('never gives out a file that was changed in place, its time put back: %s', async isHidden => {
-  // a time that can be put back exactly
+it.each([false, true])('rejects a file modified in place (mtime restored: %s)', async isHidden => {
+  // A timestamp that can be restored exactly.
   const then = 1_000_000_000
   await utimes(path, then, then)
   const whole = await lend()
@@ -167,7 +167,7 @@ it('keeps a lent file until both its provisional key and its hash are deleted', 
   expect(await readdir(join(dir, 'lent'))).toEqual([])
 })
 
-it('takes no file that is not in its folder, or is not as it was when its hash was made', async () => {
+it('rejects a file that is missing or changed since it was hashed', async () => {
   const ref = { ...refOf(BYTES), path }
   await expect(content.lend(randomUUID(), { ...ref, changed: await changed() })).rejects.toMatchObject({
     code: 'NS_E_BLOB_MISSING',
@@ -179,9 +179,9 @@ it('takes no file that is not in its folder, or is not as it was when its hash w
   expect([await content.has(ref.sha256), await readdir(join(dir, 'lent'))]).toEqual([false, []])
 })
 
-it.runIf(process.getuid?.() === 0)('reads no file of its user that another one has linked to since', async () => {
+it.runIf(process.getuid?.() === 0)("rejects a lent file swapped for another user's symlink (TOCTOU)", async () => {
   const ref = await lend()
-  // on another disk a file is only pointed to, and its owner can put a link in its place
+  // A file on another file system is lent by symlink, so its owner can swap it for another symlink.
   const [name = ''] = await readdir(join(dir, 'lent'))
   await symlink(path, join(dir, 'theirs'))
   await lchown(join(dir, 'theirs'), 65534, 65534)
@@ -190,16 +190,19 @@ it.runIf(process.getuid?.() === 0)('reads no file of its user that another one h
   await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
 })
 
-it.runIf(process.getuid?.() === 0)('nor a file that they made under its name, as they can in /tmp', async () => {
-  const then = 1_000_000_000
-  await utimes(path, then, then)
-  const [name, ref] = [randomUUID(), refOf(BYTES)]
-  await symlink(path, join(dir, 'lent', name))
-  await content.lend(name, { ...ref, path, changed: await changed() })
-  await rm(path)
-  await writeFile(path, randomBytes(BYTES.length))
-  await utimes(path, then, then)
-  await lchown(path, 65534, 65534)
-  expect(await content.has(ref.sha256)).toBe(false)
-  await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
-})
+it.runIf(process.getuid?.() === 0)(
+  'rejects a lent file that another user recreated, as is possible in /tmp',
+  async () => {
+    const then = 1_000_000_000
+    await utimes(path, then, then)
+    const [name, ref] = [randomUUID(), refOf(BYTES)]
+    await symlink(path, join(dir, 'lent', name))
+    await content.lend(name, { ...ref, path, changed: await changed() })
+    await rm(path)
+    await writeFile(path, randomBytes(BYTES.length))
+    await utimes(path, then, then)
+    await lchown(path, 65534, 65534)
+    expect(await content.has(ref.sha256)).toBe(false)
+    await expect(bytesOf(content.open(ref.sha256))).rejects.toThrow(/another user/)
+  }
+)

@@ -7,7 +7,7 @@ import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
-/** Too large to travel inside a message. */
+/** Too large to inline in a message. */
 const BYTES = 300_000
 
 const ENDLESS = 'while True: pass\n'
@@ -16,7 +16,7 @@ import os, shutil
 shutil.copy(os.path.join(os.environ['TASK_DIR'], 'data.bin'), os.path.join(os.environ['TASK_RESULTS_DIR'], 'out.bin'))
 `
 
-describe('content goes to those it concerns', () => {
+describe('content access control', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(1)
@@ -32,12 +32,12 @@ describe('content goes to those it concerns', () => {
     return id as string
   }
 
-  it('brings input, app and results to a worker and back', async () => {
+  it('transfers input and app to a worker, and results back', async () => {
     const job = await network.api.waitFor(await submit(COPY, randomBytes(BYTES)), ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
-  it('tells other users of a job nothing by which they could read it', async () => {
+  it("discloses nothing that would let other users read a job's content", async () => {
     const { api } = network
     await network.addWorker({
       hook: slots => faultyWorker({ lie: true }, { bytes: randomBytes, fraction: Math.random }, slots)
@@ -59,7 +59,7 @@ describe('content goes to those it concerns', () => {
     expect(JSON.stringify(await ben.call('GET', honest))).not.toContain('test-app')
   })
 
-  it('refuses a stranger the input and the app of a job, at the coordinator and at its worker', async () => {
+  it('denies an untrusted peer the input and app, at both coordinator and worker', async () => {
     const input = randomBytes(BYTES)
     const id = await submit(ENDLESS, input)
     const [worker] = network.workers

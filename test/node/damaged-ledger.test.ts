@@ -40,11 +40,8 @@ const FAULTS: readonly (readonly [what: string, told: RegExp, change: Write])[] 
   ]
 ]
 
-/**
- * A database that is whole and a ledger in it that is not: what a defect would write. No repair brings back a better
- * one.
- */
-describe('a coordinator whose ledger does not add up', () => {
+/** An intact database with an inconsistent ledger, as a bug would write it. Repair cannot fix this. */
+describe('a coordinator with an inconsistent ledger', () => {
   let dir: string
   let node: ServedCoordinator | undefined
   beforeEach(async () => {
@@ -70,7 +67,7 @@ describe('a coordinator whose ledger does not add up', () => {
     return node
   }
 
-  /** Reads and changes the database as its coordinator does. */
+  /** Opens the database the way the coordinator does. */
   async function withStore<T>(use: (store: Awaited<ReturnType<typeof openNodeStore>>) => Promise<T>): Promise<T> {
     const store = await openNodeStore(dir, await loadIdentity(dir), log)
     try {
@@ -81,7 +78,7 @@ describe('a coordinator whose ledger does not add up', () => {
   }
 
   it.each(FULL ? FAULTS : FAULTS.slice(0, 1))(
-    'refuses to start with %s that is wrong, and says that a repair would not help',
+    'refuses to start if %s is wrong, and says that repair would not help',
     async (_, what, change) => {
       await (await start()).close()
       const starts = await withStore(async store => {

@@ -6,7 +6,7 @@ import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
-/** Half of a number, with noise of its own in the last digits of each run. */
+/** Halves a number and adds random noise to the last digits. */
 const HALVES = `import os, random
 n = int(open(os.environ['TASK_DIR'] + '/data.bin').read())
 value = n / 2 + random.SystemRandom().random() * 1e-9
@@ -24,7 +24,7 @@ value = float(open(os.environ['RESULT_DIR'] + '/half').read())
 sys.exit(0 if abs(value * 2 - n) < 1e-6 else 10)
 `
 
-describe('apps whose results differ from run to run', () => {
+describe('nondeterministic apps', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(2)
@@ -66,14 +66,14 @@ describe('apps whose results differ from run to run', () => {
     ['self-checked', { determinism: 'self-checked', checker: 'check.py' }, { 'check.py': CHECK }, {}]
   ]
   it.each(kinds.slice(FULL ? 0 : 1))(
-    '%s: right results count although no two are the same, in real sandboxes',
+    '%s: accepts correct results that are not bitwise equal',
     async (_, manifest, files, config) => {
       const job = await run(manifest, files, config)
       expect(job).toMatchObject({ state: 'COMPLETED', chunks: { done: CHUNKS.length, failed: 0 } })
       expect(job.values).toHaveLength(CHUNKS.length)
       for (const [i, n] of CHUNKS.entries()) expect(job.values[i]).toBeCloseTo(Number(n) / 2, 5)
-      // a liar changes the last byte: a digit that is not compared, or something the script cannot read. Either way
-      // no honest worker is struck
+      // The malicious worker changes the last byte, giving an insignificant digit or unparsable text. Neither may earn
+      // an honest worker a strike.
       const { machines: nodes } = (await network.api.call('GET', '/v1/computing/machines')) as {
         machines: { peer: string; strikes: number }[]
       }
@@ -83,7 +83,7 @@ describe('apps whose results differ from run to run', () => {
     100_000
   )
 
-  it('class: machines of one class check each other, and say which it is', async () => {
+  it('class: workers advertise their numeric class and verify each other within it', async () => {
     const { machines: nodes } = (await network.api.call('GET', '/v1/computing/machines')) as {
       machines: { numericClass: string }[]
     }
@@ -100,7 +100,7 @@ describe('apps whose results differ from run to run', () => {
   })
 
   it.runIf(FULL)(
-    "a comparator that crashes is the app's own fault, and says so in the logs",
+    'blames the app for a crashing comparator and logs the error',
     async () => {
       const job = await run(
         { determinism: 'fuzzy', comparator: 'like.py' },
@@ -115,7 +115,7 @@ describe('apps whose results differ from run to run', () => {
     100_000
   )
 
-  it('refuses a fuzzy app without comparator, and --replicas for one that checks itself', async () => {
+  it('rejects a fuzzy app without a comparator, and --replicas for a self-checked app', async () => {
     const { api } = network
     await expect(pushPython(api, 'app', HALVES, { manifest: { determinism: 'fuzzy' } })).rejects.toThrow(
       'names no comparator'

@@ -9,7 +9,7 @@ import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 
 const ENDLESS = '(module (memory (export "memory") 1) (func (export "_start") (loop $again (br $again))))'
 
-describe('a worker that is asked to stop', () => {
+describe('a draining worker', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(0)
@@ -18,7 +18,7 @@ describe('a worker that is asked to stop', () => {
     await network.close()
   })
 
-  it('hands over the result of what it still ran', async () => {
+  it('delivers the result of its running task', async () => {
     const { api } = network
     const worker = await network.addWorker({ hook: slots => faultyWorker({ slowMs: 1000 }, systemRandom, slots) })
     const app = await pushWasm(api, 'noop', await compileWat(NOOP))
@@ -28,7 +28,7 @@ describe('a worker that is asked to stop', () => {
     expect(await api.waitFor(id, ended, 1000)).toMatchObject({ state: 'COMPLETED', executions: 1, chunks: { done: 1 } })
   })
 
-  it('gives back what its owner has it hold, instead of waiting for it', async () => {
+  it('releases a paused task instead of waiting for it', async () => {
     const { api } = network
     const worker = await network.addWorker({ ownerSettings: { profile: 'always' } })
     const app = await pushWasm(api, 'endless', await compileWat(ENDLESS))

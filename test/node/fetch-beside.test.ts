@@ -6,13 +6,13 @@ import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { startPair, tempDir } from '../network/support/nodes.ts'
 
-it('content still comes from a node beside this one after many transfers were given up', async () => {
+it('fetches from a co-located node after many aborted transfers', async () => {
   const { a, b } = await startPair()
   const blobs = await openBlobStore(await tempDir())
   try {
     let recall = new AbortController()
     const ref = await a.blobs.put(randomBytes(2 ** 20))
-    // as on a disk without links; the task is recalled while the first part is written
+    // Simulates a file system without hard links, and a recall during the first write.
     const put = blobs.put.bind(blobs)
     blobs.put = async (data, options) => {
       recall.abort()

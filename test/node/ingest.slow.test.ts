@@ -212,7 +212,7 @@ it.each(FULL ? CASES : CASES.slice(1, 3))(
 it('resumes after a restart half-way, with the input file deleted', async () => {
   const id = await runHalf('local')
   await rm(input)
-  // the read goes on only after the shutdown has aborted its step
+  // Resume the read only after the shutdown has aborted its step.
   const close = Reflect.get(EffectRunner.prototype, 'close')
   vi.spyOn(EffectRunner.prototype, 'close').mockImplementationOnce(async function (this: EffectRunner) {
     const closed = close.call(this)

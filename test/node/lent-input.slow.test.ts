@@ -29,7 +29,7 @@ afterAll(async () => {
   await network.close()
 })
 
-it('runs a job on a large file of its user without a copy of the whole', async () => {
+it('runs a job on a large local file without copying it whole', async () => {
   const client = await findCoordinator(join(network.dir, 'coordinator'))
   const app = await pushPython(network.api, 'app', COUNT)
   const { id } = await client.run({
@@ -37,7 +37,7 @@ it('runs a job on a large file of its user without a copy of the whole', async (
     config: { replicas: 1 }
   })
   const sha256 = await fileSha256(input)
-  // the file may go as soon as the command has ended
+  // The user may delete the file once the command has exited.
   await rm(input)
   const job = await network.api.waitFor(id, ended, 180_000)
   expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 5, done: 5 } })
@@ -48,7 +48,7 @@ it('runs a job on a large file of its user without a copy of the whole', async (
   expect((await readdir(stored, { recursive: true })).filter(path => path.endsWith(sha256))).toEqual([])
 })
 
-it.each([randomUUID(), '../api.json', '/etc/passwd'])('gives no file by its name alone: %s', async name => {
+it.each([randomUUID(), '../api.json', '/etc/passwd'])('grants no access to a file by name alone: %s', async name => {
   const file = { name, path: '/etc/passwd', sha256: 'a'.repeat(64), size: 1, changed: '1' }
   const answer = await network.api.request('POST', '/v1/computing/content/lent', file)
   expect(answer.status).toBeGreaterThanOrEqual(400)

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { keepPort, lastingPort, listenOnLastingPort } from '../../src/node/listen-port.ts'
 import { folder } from '../support/folder.ts'
 
-it('a coordinator keeps its port, and takes the next one for good when another program has it', async () => {
+it('the peer port persists, and moves permanently if it is taken', async () => {
   const dir = await folder()
   const first = await lastingPort(dir)
   await keepPort(dir, first)
@@ -19,7 +19,7 @@ it('a coordinator keeps its port, and takes the next one for good when another p
   expect(await lastingPort(dir)).toEqual({ port: second.port })
 })
 
-it('the API keeps its port over restarts, and takes the next one for good when another program has it', async () => {
+it('the API port persists, and moves permanently if it is taken', async () => {
   const dir = await folder()
   const listen = async (port: number) => {
     const server = createServer().listen(port, '127.0.0.1')

@@ -14,7 +14,7 @@ os.chdir(os.environ['OUTPUT_DIR'])
 for i in range(${FILES}): open(f'{i:0250}', 'w').close()
 `
 
-it('keeps a long list of output files in short records, which go with their job', async () => {
+it('stores a long output list in small records and deletes them with the job', async () => {
   const { dataDir } = await nodes.start('coordinator', 'coordinator', ['--no-containers'])
   const api = await Api.of(dataDir)
   const { hash } = (await api.call('POST', '/v1/dev/blocks', {

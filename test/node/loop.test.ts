@@ -24,7 +24,7 @@ class Turn {
   }
 }
 
-describe('the loop of a node', () => {
+describe('EventLoop', () => {
   let dir: string
   let store: Store
   beforeEach(async () => {
@@ -73,7 +73,7 @@ describe('the loop of a node', () => {
     return { loop, spoken, fatal }
   }
 
-  it('has caught up once the events that waited are on the disk, and never after its end', async () => {
+  it('resolves caughtUp once queued events are durable, and rejects it after close', async () => {
     const { loop } = loopOn(store)
     for (let i = 0; i < 5000; i++) loop.post({ key: `k${i}` })
     await loop.caughtUp()
@@ -82,7 +82,7 @@ describe('the loop of a node', () => {
     await expect(loop.caughtUp()).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
   })
 
-  it('does not pile up ticks while a write waits for long', async () => {
+  it('coalesces ticks during a slow write', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     onTestFinished(() => void vi.useRealTimers())
     let goOn: (() => void) | undefined
@@ -103,7 +103,7 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('lets other work in between many events that take long, and loses none of them', async () => {
+  it('yields between slow events without losing any', async () => {
     const { loop, spoken } = loopOn(store)
     const keys = Array.from({ length: 100 }, (_, i) => `event ${i}`)
     const asked = keys.map(async key => {
@@ -118,7 +118,7 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('does so too where nothing is written', async () => {
+  it('yields between slow events that write nothing', async () => {
     const { loop } = loopOn(store)
     let others = 0
     const other = setInterval(() => others++, 1)
@@ -129,7 +129,7 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('has peers wait that send faster than it can decide', async () => {
+  it('applies backpressure when many events are queued', async () => {
     const { loop, spoken } = loopOn(store)
     for (let i = 0; i < 100; i++) loop.post({ key: `event ${i}` })
     await loop.room()
@@ -143,7 +143,7 @@ describe('the loop of a node', () => {
     await waited
   })
 
-  it('has them wait too behind a few events that are large, until these were taken', async () => {
+  it('applies backpressure until large events are processed', async () => {
     const { loop, spoken } = loopOn(store)
     for (let i = 0; i < 100; i++) {
       loop.post({ key: `large ${i}` })
@@ -157,7 +157,7 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('ends without writing or sending anything when an event that was not asked for finds the ledger wrong', async () => {
+  it('halts without writes or effects when a posted event hits a ledger error', async () => {
     const { loop, spoken, fatal } = loopOn(store)
     const asked = loop.request({ key: 'of the same turn' })
     loop.post({ key: 'broken', fails: 'step' })
@@ -169,14 +169,14 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('ends when the end of a turn finds them wrong', async () => {
+  it('halts on a ledger error at the end of a turn', async () => {
     const { loop, fatal } = loopOn(store)
     await expect(loop.request({ key: 'a', fails: 'finish' })).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
     expect(await fatal).toMatchObject({ code: 'NS_E_LEDGER' })
     await loop.close()
   })
 
-  it('refuses a request for the same, and goes on; so it does after an event that is refused for another reason', async () => {
+  it('survives a ledger error in a request, and other errors in posted events', async () => {
     const { loop, spoken } = loopOn(store)
     loop.post({ key: 'unaffordable', fails: 'step', code: 'NS_E_FUNDS' })
     await expect(loop.request({ key: 'negative', fails: 'step' })).rejects.toMatchObject({ code: 'NS_E_LEDGER' })
@@ -185,7 +185,7 @@ describe('the loop of a node', () => {
     expect(spoken).toEqual(['next'])
   })
 
-  it('ends when something is read that is not what was written', async () => {
+  it('halts on reading corrupt data', async () => {
     const damaged = new NightshiftError('NS_E_DATA_CORRUPT', 'what is stored under k is not what was written')
     const on = tellingOfDamage(
       {
@@ -210,7 +210,7 @@ describe('the loop of a node', () => {
     await loop.close()
   })
 
-  it('says nothing of what could not be written, and writes nothing after it', async () => {
+  it('runs no effects or further writes after a failed write', async () => {
     let writes = 0
     const { loop, spoken, fatal } = loopOn({
       ...store,

@@ -12,7 +12,7 @@ import { folder } from '../support/folder.ts'
 const SOON = { timeout: 20_000, interval: 20 }
 const SMI = '#!/bin/sh\necho "NVIDIA A100-SXM4-40GB, 40960, 550.54.15, GPU-a, 00000000:17:00.0, Disabled"\n'
 
-describe('the watch over a machine', () => {
+describe('MachineWatch', () => {
   let dir = ''
   let told: Partial<Machine>[] = []
   let gpus: (readonly Gpu[])[] = []
@@ -50,7 +50,7 @@ describe('the watch over a machine', () => {
     return watch
   }
 
-  it('measures the speed once, and knows it and the bandwidth at the next start', async () => {
+  it('benchmarks once and persists speed and bandwidth', async () => {
     const first = await start()
     await vi.waitFor(() => {
       expect(told.some(({ speed }) => speed !== undefined)).toBe(true)
@@ -64,7 +64,7 @@ describe('the watch over a machine', () => {
     expect(told[0]).toMatchObject({ speed })
   })
 
-  it('measures again what was measured by another Node, or long ago', async () => {
+  it('repeats a benchmark that is stale or from another Node version', async () => {
     const { cpuModel, arch } = await readHardware(dir)
     for (const speed of [
       { key: 'another', score: 1, at: Date.now() },
@@ -81,14 +81,14 @@ describe('the watch over a machine', () => {
   })
 
   it.each(['', '{', 'null', '{"bandwidth":-1,"speed":{"key":1,"score":"x"}}'])(
-    'starts over with a file that says %j',
+    'ignores the invalid cache file %j',
     async text => {
       await writeFile(machineFile(dir), text)
       expect(await readMeasured(dir)).toEqual({ bandwidth: 0 })
     }
   )
 
-  it("notices that a GPU's driver is gone, and that it is back", async () => {
+  it('detects a GPU driver disappearing and returning', async () => {
     const smi = join(dir, 'nvidia-smi')
     await writeFile(smi, SMI)
     await chmod(smi, 0o755)
@@ -113,7 +113,7 @@ describe('the watch over a machine', () => {
   })
 })
 
-it('no more is lent than there is', () => {
+it("caps lent resources at the machine's capacity", () => {
   expect(lendable({ cores: 64, memoryMiB: 1024 }, { cores: 2, memoryMiB: 4096 })).toEqual({ cores: 2, memoryMiB: 1024 })
   expect(lendable({}, { cores: 2, memoryMiB: 4096 })).toEqual({ cores: 2, memoryMiB: 4096 })
 })

@@ -11,7 +11,7 @@ import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
 import { pushPython } from '../support/push.ts'
 
-/** Writes its chunk and all it was told, and fails on letters unless they are allowed. */
+/** Writes its chunk and environment, and fails on letters that are not in `allowed`. */
 const script = (allowed: string): string => `
 import json, os
 text = open(os.environ['TASK_DIR'] + '/data.bin').read().strip()
@@ -43,7 +43,7 @@ describe('a job that fails on one chunk', () => {
     await network.close()
   })
 
-  it('ends with the commands that mend it', async () => {
+  it('fails with a remedy that lists the commands to fix it', async () => {
     const job = await network.api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'FAILED', chunks: { done: 3, failed: 1 } })
     expect((job.error.remedy as string).split('\n').map(line => line.trim())).toEqual([
@@ -54,7 +54,7 @@ describe('a job that fails on one chunk', () => {
     ])
   })
 
-  it('gives the chunk as its app had it, and runs another app on it as a worker would', async () => {
+  it("exports a chunk's input and runs another app on it as a worker would", async () => {
     const out = await folder({})
     await getJob(id, { data, output: 'json', chunk: 2, input: true, out })
     expect(await readFile(join(out, 'data.bin'), 'utf8')).toBe('x\n')
@@ -71,7 +71,7 @@ describe('a job that fails on one chunk', () => {
     expect(await readFile(join(out, '1.json'), 'utf8')).toBe(await readFile(join(out, 'result', '1.json'), 'utf8'))
   })
 
-  it('goes on with a mended app, keeps what is done, and has a receipt that holds', async () => {
+  it('resumes with a fixed app, keeps finished chunks and gets a valid receipt', async () => {
     const app = await pushPython(network.api, 'app', script('x'), { manifest: { ...MANIFEST, version: '1.1' } })
     const before = (await network.api.job(id)).executions as number
     expect(await network.api.call('POST', `/v1/computing/jobs/${id}/retry`, { app })).toMatchObject({
@@ -86,7 +86,7 @@ describe('a job that fails on one chunk', () => {
     expect(checked.job?.decidedBy).toEqual([3, 1])
   })
 
-  it('is removed with all that it had', async () => {
+  it('is removed with its content', async () => {
     const files = await network.api.outputs(id)
     const listed = await network.api.call('GET', '/v1/computing/jobs?sizes=true')
     expect(listed.data[0].run.bytes).toBeGreaterThan(4 * 200)

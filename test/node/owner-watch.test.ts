@@ -8,7 +8,7 @@ import { ownerFile, OwnerWatch, readOwnerSettings, writeOwnerSettings } from '..
 import * as disk from '../../src/fs/disk-reserve.ts'
 import { folder } from '../support/folder.ts'
 
-test('traffic is kept again after a write of it has failed, as on a full disk', async () => {
+test('persists traffic counters again after a failed write', async () => {
   const dataDir = await folder()
   const obstacle = join(dataDir, 'traffic.json.new')
   await mkdir(obstacle)
@@ -28,7 +28,7 @@ test('traffic is kept again after a write of it has failed, as on a full disk', 
   expect(await readFile(join(dataDir, 'traffic.json'), 'utf8')).toContain(',1234]')
 })
 
-/** Watches a folder until the test ends; gives the disk space that was last told. */
+/** Watches a directory until the test ends. Returns a getter for the last reported disk usage. */
 async function watchedDisk(dataDir: string, containersBytes: number): Promise<() => number> {
   let diskBytes = 0
   const watch = await OwnerWatch.start({
@@ -44,7 +44,7 @@ async function watchedDisk(dataDir: string, containersBytes: number): Promise<()
   return () => diskBytes
 }
 
-test('the disk is measured before its minute is over when more was written than was left', async () => {
+test('measures disk usage early when writes exceed the remaining quota', async () => {
   const dataDir = await folder()
   await writeOwnerSettings(ownerFile(dataDir), { diskGib: 0.1 })
   const diskBytes = await watchedDisk(dataDir, 100_000_000)
@@ -53,7 +53,7 @@ test('the disk is measured before its minute is over when more was written than 
   await vi.waitFor(() => expect(diskBytes()).toBeGreaterThan(110_000_000))
 })
 
-test('what the disk loses counts while its measuring is drawn out', async () => {
+test('counts lost free space as usage during a slow measurement', async () => {
   const dataDir = await folder()
   const free = vi.spyOn(disk, 'freeBytes').mockResolvedValue(100e9)
   vi.spyOn(usage, 'folderSize')

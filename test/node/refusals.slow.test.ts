@@ -8,7 +8,7 @@ import os, shutil
 shutil.copy(os.path.join(os.environ['TASK_DIR'], 'data.bin'), os.path.join(os.environ['TASK_RESULTS_DIR'], 'out.bin'))
 `
 
-describe('bad input gets a reason, and other jobs go on', () => {
+describe('invalid submissions and failing jobs', () => {
   let network: LocalNetwork
   beforeAll(async () => {
     network = await localNetwork(2, '200')
@@ -47,7 +47,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     expect(body.warnings).toEqual([expect.stringContaining('there is no field "surprise"')])
   })
 
-  it('refuses other code under a version that was pushed, unless it is to be replaced', async () => {
+  it('rejects different code under an existing version unless told to replace it', async () => {
     const push = async (script: string, more = {}): Promise<string> =>
       await pushPython(network.api, 'app', script, { manifest: { name: 'pushed' }, register: true, ...more })
     const first = await push(FINE)
@@ -70,7 +70,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     )
   })
 
-  it('refuses an input that was not uploaded, a budget that is not there, and an app whose results cannot be compared', async () => {
+  it('rejects a missing input, an unsafe path and an unfunded budget', async () => {
     const app = await pushPython(network.api, 'app', FINE)
     const ghost = { path: 'ghost', size: 3, sha256: 'e'.repeat(64) }
     expect((await submit({ app, files: [ghost] })).body.error.code).toBe('NS_E_BLOB_MISSING')
@@ -85,7 +85,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     expect(body.error).toMatchObject({ code: 'NS_E_CONFIG', message })
   })
 
-  it('takes it at any level of trust where only machines of the owner work', async () => {
+  it('allows secrets at any trust level in a cluster of own workers only', async () => {
     const own = await localNetwork(0, '200', undefined, { ownCluster: { ownOnly: true } })
     try {
       const secret = { id: 'API_KEY', secretType: 'other' }
@@ -99,7 +99,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     }
   })
 
-  it("refuses another member's app that would be given the secrets of who runs it", async () => {
+  it("rejects another member's app that would receive the submitter's secrets", async () => {
     const { api } = network
     await api.call('POST', '/v1/auth/users', { id: 'ana' })
     const { apiKey } = await api.call('POST', '/v1/auth/api_key', { name: 'ana', userId: 'ana' })
@@ -110,7 +110,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     const { body } = await submit({ app: 'curious', config: { trust: 'private' } })
     const message = 'curious@1.0 of another user could read your secret API_KEY'
     expect(body.error).toMatchObject({ code: 'NS_E_FORBIDDEN', message })
-    // a template can name what has no tag, and a page copies that
+    // A template can reference an untagged block, and the dashboard copies that reference.
     const hidden = await pushPython(theirs, 'app', 'pass\n', { config: { secrets: ['API_KEY'] } })
     await theirs.call('POST', '/v1/dev/templates', { id: 'trap', app: hidden, isPublic: true })
     for (const wanted of [{ templateId: 'trap' }, { app: hidden }])
@@ -119,7 +119,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
       })
   })
 
-  it("refuses another member's app that could send the input of a private job away", async () => {
+  it("rejects another member's app that could exfiltrate a private job's input", async () => {
     const { api } = network
     await api.call('POST', '/v1/auth/users', { id: 'bob' })
     const { apiKey } = await api.call('POST', '/v1/auth/api_key', { name: 'bob', userId: 'bob' })
@@ -131,7 +131,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     })
   })
 
-  it('fails a job whose partitioner makes no chunk, a hole, or fails itself', async () => {
+  it('fails a job whose partitioner yields no chunks, skips an index or crashes', async () => {
     const app = await pushPython(network.api, 'app', FINE)
     const none = await pushPython(network.api, 'partitioner', 'pass\n')
     expect((await endOf({ app, partitioner: none })).error.code).toBe('NS_E_NO_CHUNKS')
@@ -150,7 +150,7 @@ describe('bad input gets a reason, and other jobs go on', () => {
     })
   })
 
-  it('fails a job whose app fails on two workers, with what it printed, and keeps its money', async () => {
+  it('fails a job whose app fails on two workers, with its stderr and at no cost', async () => {
     const app = await pushPython(
       network.api,
       'app',
@@ -173,14 +173,14 @@ describe('bad input gets a reason, and other jobs go on', () => {
     expect(again).toMatchObject({ state: 'FAILED', executions: before })
   })
 
-  it('answers only who has the token, and knows no job by another id', async () => {
+  it('rejects a missing token, an unknown job or route and an invalid block', async () => {
     expect((await fetch(network.coordinator.apiUrl + '/v1/computing/jobs')).status).toBe(401)
     expect((await network.api.request('GET', '/v1/computing/jobs/j-zzzz')).body.error.code).toBe('NS_E_JOB_UNKNOWN')
     expect((await network.api.request('GET', '/v1/nowhere')).status).toBe(404)
     expect((await network.api.request('POST', '/v1/dev/blocks', { manifest: {} })).status).toBe(400)
   })
 
-  it('runs a job whose highest price is more than a message can name', async () => {
+  it("runs a job whose maximum price exceeds the wire format's range", async () => {
     const app = await pushPython(network.api, 'app', FINE)
     const job = await endOf({ app, config: { replicas: 1, maxPrice: '999999999999' } })
     expect(job).toMatchObject({ state: 'COMPLETED' })

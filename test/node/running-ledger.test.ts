@@ -20,7 +20,7 @@ describe('the ledger of a running coordinator', () => {
     await rm(dir, { recursive: true, force: true })
   })
 
-  it('ends its work when memory and disk say different things, and leaves the balances on the disk as they were', async () => {
+  it('halts on a memory/disk mismatch and leaves stored balances unchanged', async () => {
     const log = createLogger('silent')
     let ledger = new Ledger(EMPTY_LEDGER)
     const node = await startCoordinator({
@@ -40,7 +40,7 @@ describe('the ledger of a running coordinator', () => {
     const user = ledger.account(userAccount('local'))
     try {
       expect(ledger.checkpoint).toMatchObject({ seq: 1, peer: node.peerId })
-      // a bit that fell over in memory
+      // Simulate a bit flip in memory.
       ;(ledger.view.accounts as Map<string, Account>).set(user.id, { ...user, creditsPosted: user.creditsPosted + 64n })
       await node.service.coordinator.ledger.takeCheckpoint()
       expect(await node.failed).toMatchObject({

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import { steadyClock } from '../../src/node/system-services.ts'
 
-describe('the clock of a node', () => {
+describe('steadyClock', () => {
   const HOUR = 3_600_000
 
-  /** The clock of a machine, and what its processes see of the time that passes. */
+  /** Fake wall and monotonic clocks. */
   function machine() {
     const times = { real: 1_700_000_000_000, passed: 500 }
     const clock = steadyClock(
@@ -21,7 +21,7 @@ describe('the clock of a node', () => {
     }
   }
 
-  it('is right after the machine has slept, when no time passes for its processes', () => {
+  it('catches up after a suspend that stops the monotonic clock', () => {
     const { clock, wait, set } = machine()
     wait(HOUR)
     set(8 * HOUR)
@@ -29,7 +29,7 @@ describe('the clock of a node', () => {
     expect(clock.now()).toBe(1_700_000_000_000 + 9 * HOUR + 10)
   })
 
-  it('goes on when the clock of the machine is set back', () => {
+  it('stays monotonic when the wall clock is set back', () => {
     const { clock, wait, set } = machine()
     set(-HOUR)
     wait(10)

@@ -6,10 +6,10 @@ import { localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
 
-/** Too large to be kept with other content in one file. */
+/** Large enough to get its own blob file. */
 const LARGE = `(module (memory (export "memory") 1) (data (i32.const 0) "${'x'.repeat(60_000)}") (func (export "_start")))`
 
-it('an unused app goes where the disk has no room left for the next task', async () => {
+it('evicts an unused app when the next task would not fit on disk', async () => {
   const { api, dir, addWorker, close } = await localNetwork(0)
   onTestFinished(close)
   const simulate = join(dir, 'seen.json')
@@ -20,7 +20,7 @@ it('an unused app goes where the disk has no room left for the next task', async
   const { sha256 } = await api.upload(wasm)
   const kept = join(dir, 'worker-0', 'blobs', 'large', sha256.slice(0, 2), sha256)
   expect(existsSync(kept)).toBe(true)
-  // a byte less than its owner gives, so the worker takes work as before
+  // One byte under the quota, so the worker still accepts work.
   await replaceFile(simulate, JSON.stringify({ diskBytes: 10 * 1024 ** 3 - 1 }))
   await expect.poll(() => existsSync(kept), { timeout: 20_000 }).toBe(false)
 })

@@ -4,7 +4,7 @@ import { replaceFile } from '../../src/fs/replace-file.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { Bench } from '../worker/bench.ts'
 
-// test files share the modules that they load, and these are for this one alone
+// Test files share a module cache; keep the mock local to this one.
 vi.hoisted(() => vi.resetModules())
 afterAll(() => void vi.resetModules())
 
@@ -21,7 +21,7 @@ function opened(coordinators: number) {
   return { state, file: new WalletFile('data', state, createLogger('silent')) }
 }
 
-/** The texts that are written in a minute in which an account changes all the time, and at the end. */
+/** Returns every write made during a minute of constant account changes and on close. */
 async function writtenWith(coordinators: number): Promise<readonly string[]> {
   const write = vi.mocked(replaceFile).mockClear()
   const { state, file } = opened(coordinators)
@@ -33,7 +33,7 @@ async function writtenWith(coordinators: number): Promise<readonly string[]> {
   return write.mock.calls.map(([, text]) => String(text))
 }
 
-it('the file with the accounts of a worker is written twice a second, and seldom where strangers made it long', async () => {
+it('writes the wallet file twice a second, and less often when it is large', async () => {
   const [short, long] = [await writtenWith(10), await writtenWith(1000)]
   expect(short).toHaveLength(CHANGES)
   expect(long.join('').length).toBeLessThan(5_000_000)
@@ -41,7 +41,7 @@ it('the file with the accounts of a worker is written twice a second, and seldom
   expect(first(long), 'nothing is missing at the end').toBe(first(short))
 })
 
-it('a long one that does not change is seldom made anew', async () => {
+it('rarely reserializes a large, unchanged wallet', async () => {
   const { state, file } = opened(1000)
   const listed = vi.spyOn(state.earnings, 'keys')
   await vi.advanceTimersByTimeAsync(CHANGES * 500)

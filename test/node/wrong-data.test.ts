@@ -37,7 +37,7 @@ async function hasItsContent(): Promise<boolean> {
   return (await node.service.coordinator.content.size(sha256).finally(node.close)) !== undefined
 }
 
-it('starts no worker in the folder of a coordinator, whose content it would delete', async () => {
+it("refuses to start a worker in a coordinator's data directory", async () => {
   const started = startWorker({ ...options(), allowProcessIsolation: true })
   await expect(started.then(async node => await node.close({ drain: false }))).rejects.toThrow(
     'is the data folder of a coordinator'
@@ -45,7 +45,7 @@ it('starts no worker in the folder of a coordinator, whose content it would dele
   expect(await hasItsContent()).toBe(true)
 })
 
-it('starts no coordinator that has content without its database, also at a second try', async () => {
+it('repeatedly refuses to start a coordinator with content but no database', async () => {
   const names = ['state', 'mirror'].map(name => join(dataDir, name))
   for (const name of names) await rename(name, `${name}-away`)
   for (let tries = 0; tries < 2; tries++)

@@ -32,7 +32,7 @@ async function project(files: Record<string, string>, request: MapRequest) {
   return {
     cwd,
     map,
-    /** the inputs that a resume runs */
+    /** Resumes the run and returns the inputs that ran. */
     rerun: async (more: Partial<MapRequest> = {}) => {
       const { results } = await map({ resume: 'succeeded', ...more })
       expect(results.filter(({ exitCode }) => exitCode !== 0)).toEqual([])
@@ -195,7 +195,7 @@ describe('resuming', () => {
     expect(tree()['a']).toBe('2\n')
   })
 
-  it('applies everything once, whichever write to the journal is its last', async () => {
+  it('applies changes exactly once after a crash at any journal write', async () => {
     const request = { command: 'sed -i 1d {}; printf {} >>log', values: ['a'], overwrite: true }
     for (let writes = 1, hasCrashed = true; hasCrashed; writes++) {
       const { map, rerun, tree } = await project({ a: '1\n2\n3\n', log: '>' }, request)
@@ -221,7 +221,7 @@ describe('resuming', () => {
     }
   })
 
-  it('refuses while the first run goes on', async () => {
+  it('is refused while the first run is active', async () => {
     const { map } = await project({}, { command: 'echo', values: [1] })
     const onResult = async () =>
       await expect(map({ resume: 'ended' })).rejects.toMatchObject({ code: 'NS_E_DATA_LOCKED' })

@@ -31,7 +31,7 @@ async function filesOnDisk(): Promise<string[]> {
   return entries.filter(entry => entry.isFile()).map(entry => entry.name)
 }
 
-it('keeps no large buffer in memory for the few bytes of it that it has gathered', async () => {
+it('does not retain a large buffer through a small slice', async () => {
   let first: WeakRef<object> | undefined
   let isFirstKept = true
   await blobs.put(
@@ -47,7 +47,7 @@ it('keeps no large buffer in memory for the few bytes of it that it has gathered
   expect(isFirstKept).toBe(false)
 })
 
-it('keeps no single bytes as they came, each of which takes hundreds in memory', async () => {
+it('coalesces one-byte writes instead of retaining each', async () => {
   const bytes = randomBytes(SMALL_BLOB_BYTES + 100)
   let first: WeakRef<object> | undefined
   let isFirstKept = true
@@ -65,7 +65,7 @@ it('keeps no single bytes as they came, each of which takes hundreds in memory',
   expect(sha(await bytesOf(blobs.open(sha256)))).toBe(sha(bytes))
 })
 
-it('keeps only what is still needed, once it is told', async () => {
+it('keepOnly deletes all other blobs', async () => {
   const all = [10, 20, 300_000, 400_000].map(size => randomBytes(size))
   for (const bytes of all) await blobs.put(bytes)
   await blobs.sync()
@@ -115,7 +115,7 @@ describe.each([0, 1, SMALL_BLOB_BYTES, SMALL_BLOB_BYTES + 1, 300_000])('a blob o
     await expect(blobs.content(ref.sha256)).rejects.toMatchObject({ code: 'NS_E_BLOB_MISSING' })
   })
 
-  it('may be put many times at once', async () => {
+  it('supports concurrent puts', async () => {
     const refs = await Promise.all(
       Array.from({ length: 8 }, async (_, n) => await blobs.put(n % 2 === 0 ? bytes : streamOf(bytes)))
     )
@@ -144,7 +144,7 @@ describe.each([100, 100_000])('refused content of %i bytes', size => {
     expect(await filesOnDisk()).toEqual([])
   })
 
-  it('of a source that fails leaves nothing behind and passes the error on', async () => {
+  it('from a failing source leaves no file and propagates the error', async () => {
     async function* failing(): AsyncIterable<Uint8Array> {
       yield bytes
       throw new Error('the wire broke')
@@ -172,10 +172,10 @@ describe.each([100, 100_000])('refused content of %i bytes', size => {
   })
 })
 
-it('many blobs that come slowly are on the disk, and not in memory', async () => {
+it('spills many slow uploads to disk', async () => {
   const stop = new AbortController()
   const slow = async function* (): AsyncGenerator<Uint8Array> {
-    // all have begun before more comes
+    // Interleave the uploads.
     for (let piece = 0; piece < 15; piece++) {
       yield Buffer.alloc(60_000)
       await setImmediate()
@@ -193,8 +193,8 @@ it('many blobs that come slowly are on the disk, and not in memory', async () =>
   await ended
 })
 
-describe('a disk that is as good as full', () => {
-  it('gets no more content, so that the database can go on writing', async () => {
+describe('a nearly full disk', () => {
+  it('rejects content to leave space for the database', async () => {
     await blobs.close()
     blobs = await openBlobStore(dir, { reserve: new DiskReserve(dir, Infinity) })
     const endless = async function* (): AsyncGenerator<Uint8Array> {
@@ -208,7 +208,7 @@ describe('a disk that is as good as full', () => {
     expect(await filesOnDisk()).toEqual([])
   })
 
-  it('gets none that comes in one piece, or while the disk is looked at for other content', async () => {
+  it('rejects single-piece streams and puts during a free-space check', async () => {
     await blobs.close()
     blobs = await openBlobStore(dir, { reserve: new DiskReserve(dir, Infinity) })
     const inOnePiece = async function* (): AsyncGenerator<Uint8Array> {
@@ -221,7 +221,7 @@ describe('a disk that is as good as full', () => {
 })
 
 describe('content of another store on this disk', () => {
-  it('is taken over without a copy, and stays when the other store deletes it or goes', async () => {
+  it('is adopted by hard link and outlives the other store', async () => {
     const there = join(dir, 'there')
     const other = await openBlobStore(there)
     const ref = await other.put(randomBytes(300_000))
@@ -239,7 +239,7 @@ describe('content of another store on this disk', () => {
     expect(await blobs.adopt(there, { sha256: ABSENT, size: 300_000 })).toBe(false)
   })
 
-  it('is not taken when it has another size, or is no file of its own', async () => {
+  it('is not adopted if its size differs or it is a symlink', async () => {
     const there = join(dir, 'there')
     const other = await openBlobStore(there)
     const ref = await other.put(randomBytes(300_000))
@@ -253,7 +253,7 @@ describe('content of another store on this disk', () => {
   })
 })
 
-it('removes at open what a killed process left half-written', async () => {
+it('removes partial files on open', async () => {
   await blobs.put(randomBytes(50_000))
   const [kept] = await filesOnDisk()
   await mkdir(join(dir, 'large/incoming'), { recursive: true })
@@ -263,7 +263,7 @@ it('removes at open what a killed process left half-written', async () => {
   expect(await filesOnDisk()).toEqual([kept])
 })
 
-it('never makes a path of a name that is no hash', async () => {
+it('never builds a path from an invalid hash', async () => {
   for (const name of ['../../etc/passwd', '', 'A'.repeat(64), '..'.repeat(32)]) {
     expect(await blobs.has(name)).toBe(false)
     await expect(bytesOf(blobs.open(name))).rejects.toMatchObject({ code: 'NS_E_BLOB_MISSING' })
@@ -272,11 +272,11 @@ it('never makes a path of a name that is no hash', async () => {
   }
 })
 
-it('refuses a folder in use', async () => {
+it('rejects a locked directory', async () => {
   await expect(openBlobStore(dir)).rejects.toMatchObject({ code: 'NS_E_DATA_LOCKED' })
 })
 
-it('keeps a large blob that comes in thousands of pieces, small and large ones', async () => {
+it('stores a blob that arrives in thousands of mixed-size pieces', async () => {
   const bytes = randomBytes(5_000_000)
   const pieces: Uint8Array[] = []
   for (let at = 0; at < bytes.length; at += pieces.at(-1)?.length ?? 0)
@@ -294,7 +294,7 @@ it('keeps many tiny blobs', async () => {
   expect(back.every((bytes, n) => bytes instanceof Uint8Array && all[n]?.equals(bytes))).toBe(true)
 })
 
-it('moves no file between folders, for which an app on the same disk can have all others wait', async () => {
+it('avoids cross-directory renames, which an app on the same file system can block', async () => {
   const moves = vi.spyOn(files, 'rename')
   syncBuiltinESMExports()
   try {

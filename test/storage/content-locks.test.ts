@@ -22,7 +22,7 @@ describe('locks on content', () => {
     expect(deleted).toEqual(['x'])
   })
 
-  it('wait for a deletion that has begun', async () => {
+  it('wait for a deletion in progress', async () => {
     const locks = new ContentLocks()
     let finish: () => void = () => undefined
     const removing = locks.delete('x', async () => {
@@ -43,7 +43,7 @@ describe('locks on content', () => {
     expect(isLocked).toBe(true)
   })
 
-  it('do not hide that a deletion failed', async () => {
+  it('propagate a deletion error', async () => {
     const locks = new ContentLocks()
     await expect(
       locks.delete('x', async () => {

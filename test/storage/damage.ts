@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Damages one file in one of these folders of a data folder, in one of the ways disks and people do. */
+/** Corrupts a random file in one of these subdirectories, imitating disk faults and operator mistakes. */
 export async function damage(dir: string, folders: readonly string[], random: () => number): Promise<string> {
   const pick = <T>(from: readonly T[]): T => from[Math.floor(random() * from.length)] as T
   const folder = pick(folders.filter(name => existsSync(join(dir, name))))
@@ -28,10 +28,7 @@ export async function damage(dir: string, folders: readonly string[], random: ()
   return `${kind} at ${at} of ${folder}/${name} (${size} bytes)`
 }
 
-/**
- * A text file with two neighbouring lines the other way round, or with one missing; a file of anything else with two
- * pages so.
- */
+/** Swaps two adjacent lines or drops one. Binary files use 512-byte pages instead. */
 function withLines(bytes: Buffer, random: () => number, kind: 'swap' | 'cut'): Buffer {
   const text = bytes.toString('latin1')
   const parts = text.startsWith('{"') ? text.split('\n') : (text.match(/[^]{1,512}/g) ?? [])

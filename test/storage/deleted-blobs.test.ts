@@ -9,7 +9,7 @@ import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts
 it.each([
   { when: 'at once', count: 1040, restarts: false },
   { when: 'at the next start, where the process ended before', count: 900, restarts: true }
-])('small results that were deleted leave the disk $when', async ({ count, restarts }) => {
+])('reclaims the space of deleted small blobs $when', async ({ count, restarts }) => {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-deleted-'))
   onTestFinished(async () => await rm(dir, { recursive: true }))
   const store = await openBlobStore(dir)

@@ -51,7 +51,7 @@ describe('a store with a mirror', () => {
     return expected
   }
 
-  it('gives back what was put, after a restart too, and hides keys of its own', async () => {
+  it('persists values across a restart and hides internal keys', async () => {
     const expected = await fill(100)
     const store = await openIt()
     expect(await all(store)).toEqual(expected)
@@ -61,7 +61,7 @@ describe('a store with a mirror', () => {
     expect(notes).toEqual([])
   })
 
-  it('goes on after a value that cannot become text', async () => {
+  it('stays usable after a serialization error', async () => {
     const store = await openIt()
     const deep: unknown = JSON.parse('['.repeat(100_000) + ']'.repeat(100_000))
     await expect(store.batch([new Collection('a').put('b', deep)])).rejects.toThrow('call stack')
@@ -70,7 +70,7 @@ describe('a store with a mirror', () => {
     await store.close()
   })
 
-  it('mirrors a long batch in several lines, which count all together or not at all', async () => {
+  it('mirrors a large batch atomically over several lines', async () => {
     const value = 'x'.repeat(3 * 1024 ** 2)
     const store = await openIt()
     await store.batch([{ key: 'before', value: '1' }])
@@ -78,7 +78,7 @@ describe('a store with a mirror', () => {
     await store.close()
     const file = join(dir, 'mirror', 'batches-000000000000000.ndjson')
     const lines = (await readFile(file, 'utf8')).split('\n')
-    // no text may be longer than half a GiB, and strangers have a say in how much one turn writes
+    // Strings are limited to 512 MiB, and untrusted peers influence how much one turn writes.
     expect(Math.max(...lines.map(({ length }) => length))).toBeLessThan(3 * value.length)
     const keysAfterRepair = async (): Promise<readonly string[]> => {
       await repairFromMirror(join(dir, 'state'), join(dir, 'mirror'), () => undefined)
@@ -92,7 +92,7 @@ describe('a store with a mirror', () => {
     expect(await checkMirror(join(dir, 'mirror'))).toMatchObject({ position: { n: 4 }, damages: [] })
   })
 
-  it('keeps the order of batches that come at once, and numbers them without a gap', async () => {
+  it('orders concurrent batches and numbers them consecutively', async () => {
     const store = await openIt()
     await Promise.all(
       Array.from({ length: 500 }, async (_, i) => {
@@ -104,7 +104,7 @@ describe('a store with a mirror', () => {
     expect(await checkMirror(join(dir, 'mirror'))).toMatchObject({ position: { n: 500 }, damages: [] })
   })
 
-  it('takes snapshots while it is written to, and drops what is older than two', async () => {
+  it('takes snapshots during writes and keeps the last two', async () => {
     const expected = await fill(2000, 20_000)
     const files = (await readdir(join(dir, 'mirror'))).filter(name => name.startsWith('snapshot'))
     expect(files.length).toBe(2)
@@ -117,7 +117,7 @@ describe('a store with a mirror', () => {
     await store.close()
   })
 
-  it('takes no snapshot with the last space of a disk, which the database needs', async () => {
+  it('skips a snapshot that would use the disk reserve', async () => {
     const [state, mirrorDir] = [join(dir, 'state'), join(dir, 'mirror')]
     await mkdir(mirrorDir)
     const store = await openDurableStore({
@@ -139,7 +139,7 @@ describe('a store with a mirror', () => {
     await again.close()
   })
 
-  it('keeps its mirror small, however long it runs', async () => {
+  it("bounds the mirror's size", async () => {
     const store = await openIt(10_000)
     let most = 0
     for (let i = 0; i < 600; i++) {
@@ -157,12 +157,12 @@ describe('a store with a mirror', () => {
         )
     }
     await store.close()
-    // two snapshots of 50 values, and what was mirrored since the older of them
+    // Two snapshots of 50 values, plus the batches since the older one.
     expect(most).toBeGreaterThan(10_000)
     expect(most).toBeLessThan(3 * 11_000 + 2 * 20_000)
   })
 
-  it('takes from the mirror what the database lost at its end', async () => {
+  it("recovers the database's lost tail from the mirror", async () => {
     await fill(50)
     await cp(join(dir, 'state'), join(dir, 'older'), { recursive: true })
     const expected = await fill(80)
@@ -178,7 +178,7 @@ describe('a store with a mirror', () => {
     ['was not written', (text: string) => text.slice(0, text.lastIndexOf('{"hash"', text.length - 3000))],
     ['was written as zeros', (text: string) => text.slice(0, -3000) + '\0'.repeat(3000)],
     ['lost its last newline', (text: string) => text.slice(0, -1)]
-  ])('gives the mirror its end back, which %s before a power loss', async (_, lose) => {
+  ])('restores a mirror tail that %s before a power loss', async (_, lose) => {
     const expected = await fill(50)
     const file = (await readdir(join(dir, 'mirror'))).find(name => name.startsWith('batches')) ?? ''
     const path = join(dir, 'mirror', file)
@@ -195,7 +195,7 @@ describe('a store with a mirror', () => {
     await repaired.close()
   })
 
-  it('drops a mirror line that was cut off: the database has it, or it was never acknowledged', async () => {
+  it('drops a torn last line of the mirror', async () => {
     const expected = await fill(50)
     const file = (await readdir(join(dir, 'mirror'))).find(name => name.startsWith('batches')) ?? ''
     const path = join(dir, 'mirror', file)
@@ -207,7 +207,7 @@ describe('a store with a mirror', () => {
     expect((await checkMirror(join(dir, 'mirror'))).damages).toEqual([])
   })
 
-  it('does not open a database it cannot vouch for, and says how it is repaired', async () => {
+  it('rejects a corrupt database and suggests a repair', async () => {
     await fill(500)
     const log = (await readdir(join(dir, 'state'))).find(name => name.endsWith('.log')) ?? ''
     const path = join(dir, 'state', log)
@@ -221,7 +221,7 @@ describe('a store with a mirror', () => {
     })
   })
 
-  it('does not take a database without its file CURRENT for a new one, which would delete all of it', async () => {
+  it('rejects a database without CURRENT instead of recreating it', async () => {
     await fill(5)
     await rm(join(dir, 'state', 'CURRENT'))
     await rm(join(dir, 'mirror'), { recursive: true })
@@ -231,7 +231,7 @@ describe('a store with a mirror', () => {
   })
 
   it.each(['write', 'datasync'] as const)(
-    'promises nothing more after a %s of the mirror that failed, which is never tried again, and is whole at the next open',
+    'rejects all writes after a failed mirror %s, without retrying, and recovers on reopen',
     async method => {
       const store = await openIt()
       await store.batch([{ key: 'before', value: '1' }])
@@ -264,7 +264,7 @@ describe('a store with a mirror', () => {
       }
       await store.close()
       const again = await openIt()
-      // whether the failed batch got there is not known; what came after it was never written
+      // The failed batch may or may not have persisted; later ones were never written.
       expect(await all(again)).toMatchObject({ before: '1' })
       expect(await again.get('after')).toBeUndefined()
       await again.batch([{ key: 'next', value: '4' }])
@@ -283,7 +283,7 @@ describe('a store with a mirror', () => {
   })
 
   const MUTATIONS = FULL ? 1000 : 8
-  it(`finds or survives ${MUTATIONS} random damages of one file, and never gives a wrong value`, async () => {
+  it(`detects or survives ${MUTATIONS} random corruptions without returning a wrong value`, async () => {
     const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? Date.now() % 1_000_000)
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const seeded = new SeededRandom(seed)

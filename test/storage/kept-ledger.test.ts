@@ -36,13 +36,13 @@ const CONFIG = {
 }
 const signer = namedSigner('self')
 
-/** A coordinator's ledger as it is opened at a start. */
+/** A coordinator's ledger, opened as at startup. */
 interface Opened {
   readonly state: CoordinatorState
   readonly archive: JournalArchive
   readonly turn: (act: (turn: Turn) => void) => Promise<void>
   readonly keep: () => Promise<void>
-  /** head, balances, and the number of entries of the whole journal, done once more from the first */
+  /** Replays the whole journal and returns its head, balances hash and entry count. */
   readonly told: () => Promise<unknown>
   readonly close: () => Promise<void>
 }
@@ -97,7 +97,7 @@ async function openLedger(dir: string, notes: string[] = []): Promise<Opened> {
   }
 }
 
-describe('the ledger of a coordinator, archived and vouched for', () => {
+describe("a coordinator's persisted ledger", () => {
   let dir: string
   let good: string
   let expected: unknown
@@ -155,7 +155,7 @@ describe('the ledger of a coordinator, archived and vouched for', () => {
     await repairArchive(archiveFolders(work), () => undefined)
   }
 
-  it(`is found damaged or is right after ${MUTATIONS} random damages of one file, and is repaired`, async () => {
+  it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
     const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? Date.now() % 1_000_000)
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
@@ -194,97 +194,93 @@ describe('the ledger of a coordinator, archived and vouched for', () => {
     expect(tally.repaired + tally.archive).toBeGreaterThan(0)
   }, 900_000)
 
-  it.runIf(SLOW)(
-    "is not opened with an entry, a balance or a checkpoint that is gone, changed or in another's place, though its sum is right",
-    async () => {
-      const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [
-        [
-          'an entry is gone',
-          async (level, keys) => {
-            await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[10] ?? '')
-          }
-        ],
-        [
-          'the first entry is gone',
-          async (level, keys) => {
-            await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[0] ?? '')
-          }
-        ],
-        [
-          'two entries are swapped',
-          async (level, keys) => {
-            const [one = '', two = ''] = keys.filter(key => key.startsWith(LEDGER_KEYS.entry)).slice(20, 22)
-            const [first, second] = [
-              checkedValue(one, (await level.get(one)) ?? ''),
-              checkedValue(two, (await level.get(two)) ?? '')
-            ]
-            await level.put(one, withChecksum(one, second))
-            await level.put(two, withChecksum(two, first))
-          }
-        ],
-        [
-          'a balance is another',
-          async level => {
-            const key = `${LEDGER_KEYS.account}${userAccount('u0')}`
-            await level.put(
+  it.runIf(SLOW)('detects missing, changed or swapped records that have valid checksums', async () => {
+    const changes: [string, (level: Level<string, string>, keys: readonly string[]) => Promise<void>][] = [
+      [
+        'an entry is gone',
+        async (level, keys) => {
+          await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[10] ?? '')
+        }
+      ],
+      [
+        'the first entry is gone',
+        async (level, keys) => {
+          await level.del(keys.filter(key => key.startsWith(LEDGER_KEYS.entry))[0] ?? '')
+        }
+      ],
+      [
+        'two entries are swapped',
+        async (level, keys) => {
+          const [one = '', two = ''] = keys.filter(key => key.startsWith(LEDGER_KEYS.entry)).slice(20, 22)
+          const [first, second] = [
+            checkedValue(one, (await level.get(one)) ?? ''),
+            checkedValue(two, (await level.get(two)) ?? '')
+          ]
+          await level.put(one, withChecksum(one, second))
+          await level.put(two, withChecksum(two, first))
+        }
+      ],
+      [
+        'a balance is another',
+        async level => {
+          const key = `${LEDGER_KEYS.account}${userAccount('u0')}`
+          await level.put(
+            key,
+            withChecksum(key, checkedValue(key, (await level.get(key)) ?? '').replace(/"(\d+)"\]$/, '"1$1"]'))
+          )
+        }
+      ],
+      [
+        'a hold is gone',
+        async (level, keys) => {
+          await level.del(keys.find(key => key.startsWith(LEDGER_KEYS.hold)) ?? '')
+        }
+      ],
+      [
+        'the last checkpoint has other balances',
+        async (level, keys) => {
+          const key = keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)).at(-1) ?? ''
+          await level.put(
+            key,
+            withChecksum(
               key,
-              withChecksum(key, checkedValue(key, (await level.get(key)) ?? '').replace(/"(\d+)"\]$/, '"1$1"]'))
+              checkedValue(key, (await level.get(key)) ?? '')
+                .replace(/"balancesHash":"[0-9a-f]/, '"balancesHash":"x')
+                .replace('x', '0')
             )
-          }
-        ],
-        [
-          'a hold is gone',
-          async (level, keys) => {
-            await level.del(keys.find(key => key.startsWith(LEDGER_KEYS.hold)) ?? '')
-          }
-        ],
-        [
-          'the last checkpoint has other balances',
-          async (level, keys) => {
-            const key = keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)).at(-1) ?? ''
-            await level.put(
-              key,
-              withChecksum(
-                key,
-                checkedValue(key, (await level.get(key)) ?? '')
-                  .replace(/"balancesHash":"[0-9a-f]/, '"balancesHash":"x')
-                  .replace('x', '0')
-              )
-            )
-          }
-        ],
-        [
-          'checkpoints are gone',
-          async (level, keys) => {
-            for (const key of keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint)))
-              await level.del(key)
-          }
-        ],
-        [
-          'it forgot what was pruned',
-          async level => {
-            await level.del(LEDGER_KEYS.pruned)
-          }
-        ]
+          )
+        }
+      ],
+      [
+        'checkpoints are gone',
+        async (level, keys) => {
+          for (const key of keys.filter(candidate => candidate.startsWith(LEDGER_KEYS.checkpoint))) await level.del(key)
+        }
+      ],
+      [
+        'it forgot what was pruned',
+        async level => {
+          await level.del(LEDGER_KEYS.pruned)
+        }
       ]
-      for (const [what, change] of changes) {
-        const work = await copied()
-        const level = new Level<string, string>(join(work, 'state'))
-        await change(level, await level.keys().all())
-        await level.close()
-        await expect(openLedger(work), what).rejects.toMatchObject({
-          code: 'NS_E_DATA_CORRUPT',
-          remedy: expect.stringMatching(/repair/) as string
-        })
-        await repaired(work)
-        const ledger = await openLedger(work)
-        expect(await ledger.told(), what).toEqual(expected)
-        await ledger.close()
-      }
+    ]
+    for (const [what, change] of changes) {
+      const work = await copied()
+      const level = new Level<string, string>(join(work, 'state'))
+      await change(level, await level.keys().all())
+      await level.close()
+      await expect(openLedger(work), what).rejects.toMatchObject({
+        code: 'NS_E_DATA_CORRUPT',
+        remedy: expect.stringMatching(/repair/) as string
+      })
+      await repaired(work)
+      const ledger = await openLedger(work)
+      expect(await ledger.told(), what).toEqual(expected)
+      await ledger.close()
     }
-  )
+  })
 
-  it('goes on from a copy of another day, whose archive had gone further', async () => {
+  it('resumes from a backup older than its archive', async () => {
     const work = await copied()
     const ledger = await openLedger(work)
     for (let i = 0; i < 100; i++)

@@ -13,7 +13,7 @@ import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
 import { FULL, SLOW } from '../support/full.ts'
 
 const MORTAL = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
-/** Steps tried with every change; all of them in test:full. */
+/** Crash points tried per run. The full tier tries all. */
 const SAMPLE = FULL ? Infinity : 3
 
 interface End {
@@ -55,7 +55,7 @@ describe('a store whose process is killed at any step', () => {
     return found
   }
 
-  /** Tries steps until the work is done before its process dies: all of them, or a sample. */
+  /** Kills the process at a sample of steps, or at every step until the work completes. */
   async function atEachStep(
     work: 'repair' | 'write',
     good: string,
@@ -76,7 +76,7 @@ describe('a store whose process is killed at any step', () => {
   }
 
   it.runIf(SLOW)(
-    'during a repair has the damaged database or the whole one, and can be repaired again',
+    'repairs atomically and can repeat the repair',
     async () => {
       const good = join(dir, 'good')
       const store = await openIt(good)
@@ -99,7 +99,7 @@ describe('a store whose process is killed at any step', () => {
     600_000
   )
 
-  it('while it writes and takes snapshots keeps what it has acknowledged, in both copies', async () => {
+  it('keeps acknowledged writes in both database and mirror', async () => {
     const empty = join(dir, 'empty')
     await (await openIt(empty)).close()
     await atEachStep('write', empty, 100, async (base, { said }, step) => {

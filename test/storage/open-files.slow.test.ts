@@ -7,7 +7,7 @@ import { folder } from '../support/folder.ts'
 const PROGRAM = fileURLToPath(new URL('support/short-of-files.ts', import.meta.url))
 
 it.each(['store', 'mirror', 'blobs', 'compacted database'])(
-  'writes to the %s wait while the process can open no file, say so, and none is lost',
+  'writes to the %s wait out file descriptor exhaustion, log it and lose nothing',
   async what => {
     const line = 'ulimit -n 256; exec "$0" --import tsx "$@"'
     const { stdout } = await promisify(execFile)('sh', ['-c', line, process.execPath, PROGRAM, what, await folder({})])

@@ -59,7 +59,7 @@ describe('a store', () => {
     })
   })
 
-  it('streams a range: leaving early is enough to close it', async () => {
+  it('closes a range iterator on early exit', async () => {
     await withStore(async store => {
       await store.batch(Array.from({ length: 5000 }, (_, n) => ({ key: `k${n}`, value: 'v' })))
       let seen = 0
@@ -80,7 +80,7 @@ describe('a store', () => {
     })
   })
 
-  it('rejects a folder that another process has locked, and opens it when that process was killed', async () => {
+  it('rejects a directory locked by another process until that process dies', async () => {
     const script =
       'import { Level } from "level"; const db = new Level(process.argv[1]); ' +
       'await db.open(); console.log("open"); setInterval(() => {}, 1000)'
@@ -97,7 +97,7 @@ describe('a store', () => {
     })
   })
 
-  it('says so when the files are damaged', async () => {
+  it('reports corrupt files', async () => {
     await withStore(async store => {
       await store.batch([{ key: 'a', value: '1' }])
     })
@@ -106,7 +106,7 @@ describe('a store', () => {
     await expect(open()).rejects.toMatchObject({ code: 'NS_E_DATA_CORRUPT', remedy: expect.any(String) })
   })
 
-  it('says so when the folder cannot be made', async () => {
+  it('reports a directory that cannot be created', async () => {
     await writeFile(join(dir, 'file'), '')
     await expect(open('file/db')).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })

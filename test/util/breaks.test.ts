@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Breaks } from '../../src/util/breaks.ts'
 
-/** Turns that other work gets during a loop of so many steps. */
+/** Counts event loop turns during a loop of `steps` steps. */
 async function turnsDuring(steps: number, stepMs: number): Promise<number> {
   let turns = 0
   let isOver = false
@@ -19,7 +19,7 @@ async function turnsDuring(steps: number, stepMs: number): Promise<number> {
   return turns
 }
 
-it('a long loop lets other work run in between, but not at each of many short steps', async () => {
+it('yields to the event loop by elapsed time, not on every step', async () => {
   expect(await turnsDuring(5, 6)).toBeGreaterThanOrEqual(4)
   expect(await turnsDuring(10_000, 0)).toBeLessThan(1000)
 })

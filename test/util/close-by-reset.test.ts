@@ -3,7 +3,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { closeByReset } from '../../src/util/http/close-by-reset.ts'
 
-it('throws nothing for bytes that come while a destroyed socket waits for its end', async () => {
+it('does not throw when data arrives on a destroyed socket that is still closing', async () => {
   const server = createServer({ pauseOnConnect: true })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close())
@@ -14,7 +14,7 @@ it('throws nothing for bytes that come while a destroyed socket waits for its en
   process.on('uncaughtException', stray)
   onTestFinished(() => void process.off('uncaughtException', stray))
   closeByReset(socket)
-  // more than one read takes, so the next follows at once
+  // More than one read's worth, so a second read follows immediately.
   await new Promise(resolve => client.write(Buffer.alloc(80 * 1024), resolve))
   socket.once('data', () => process.nextTick((ending: Socket) => ending.destroy(), socket.end())).resume()
   await once(socket, 'close')

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { deadline } from '../../src/util/deadline.ts'
 
-/** Run with --expose-gc: says whether a deadline that only a listener knows of still fires after garbage collection. */
+/** Run with --expose-gc. Prints whether a deadline with only a listener still fires after garbage collection. */
 const stop = new AbortController()
 
 function listen(): void {

@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import { deadline, Watchdog } from '../../src/util/deadline.ts'
 
 describe('a deadline', () => {
-  it('fires after garbage collection, when nothing but a listener knows of it', async () => {
+  it('survives garbage collection with only a listener attached', async () => {
     const program = fileURLToPath(new URL('deadline-collected.ts', import.meta.url))
     const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', '--import', 'tsx', program])
     expect(stdout).toBe('aborted')
@@ -26,7 +26,7 @@ describe('a deadline', () => {
     expect(deadline(60_000, stop.signal).reason).toBe(stopped.reason)
   })
 
-  it('leaves its parents fit to stop requests', async () => {
+  it('leaves its parent signals usable with fetch', async () => {
     const { signal } = new AbortController()
     deadline(60_000, signal)
     for (const ask of [fetch, undici.fetch]) expect((await ask('data:,hello', { signal })).status).toBe(200)

@@ -5,7 +5,7 @@ import { SLOW } from '../support/full.ts'
 
 const hash = (i: number): string => createHash('sha256').update(String(i)).digest('hex')
 
-it.runIf(SLOW)('has all that was added and nothing else, in a tenth of the memory of texts', () => {
+it.runIf(SLOW)('reports membership correctly in under 50 bytes per hash', () => {
   const before = process.memoryUsage().arrayBuffers
   const set = new HashSet()
   for (let i = 0; i < 100_000; i++) set.add(hash(i))
@@ -17,14 +17,14 @@ it.runIf(SLOW)('has all that was added and nothing else, in a tenth of the memor
 })
 
 it('holds hashes that were crafted to collide', () => {
-  // in one bucket, these would take 10^11 probes and never finish
+  // In a single bucket these would take 10^11 probes.
   const crafted = (i: number): string => i.toString(16).padStart(6, '0').padEnd(13, '0').repeat(5).slice(0, 64)
   const [set, hashes] = [new HashSet(), Array.from({ length: 300_000 }, (_, i) => crafted(i))]
   for (const one of hashes) set.add(one)
   expect(hashes.every(one => set.has(one))).toBe(true)
 })
 
-it('does not take a hash for another in each set, as one could that was made to begin alike', () => {
+it('does not consistently confuse hashes with a crafted common prefix', () => {
   const twin = hash(1).slice(0, 13) + hash(2).slice(13)
   const sets = Array.from({ length: 32 }, () => new HashSet())
   for (const set of sets) set.add(hash(1))

@@ -22,20 +22,20 @@ async function listen(server: Server): Promise<{ host: string; sockets: readonly
   return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, sockets }
 }
 
-/** A server that answers with exactly this text. */
+/** Serves this raw response. */
 async function serveText(answer: string): Promise<string> {
   return (await listen(createServer(socket => socket.once('data', () => socket.end(answer))))).host
 }
 
-/** More than fits into the buffers on its way. */
+/** Larger than the stream buffers. */
 const TEXT = 'a line\n'.repeat(100_000)
 
-/** A server that compresses its answer so many times. */
+/** Serves a body gzipped `levels` times. */
 async function servePacked(levels: number, header: string | string[]): Promise<string> {
   let body = Buffer.from(TEXT)
   for (let level = 0; level < levels; level++) body = gzipSync(body, { level: 0 })
   const server = createHttpServer(({ headers }, response) => {
-    // an honest one may take any way that it is offered
+    // An honest server may pick any offered encoding.
     response.setHeader('content-encoding', headers['accept-encoding'] === 'gzip' ? header : 'deflate').end(body)
   })
   return (await listen(server)).host
@@ -79,7 +79,7 @@ const PADDED = [
 describe.each([
   ['a webhook or a data source', asUserNamed],
   ['a registry', asRegistry]
-])('the answer of %s', (_, read) => {
+])('the response of %s', (_, read) => {
   const errorAt = async (host: string): Promise<string> =>
     await read(host).then(
       () => 'no error',
@@ -93,17 +93,17 @@ describe.each([
   it.each([
     ['blocks without content', Buffer.concat([GZIP_HEAD, Buffer.alloc(1_000_000, '000000ffff', 'hex')])],
     ['empty files', Buffer.alloc(1_000_000, gzipSync(''))]
-  ])('is ended when its gzip is padded with %s, which could come for as long as a job runs', async (_how, body) => {
+  ])('is aborted if its gzip stream is padded with %s', async (_how, body) => {
     expect(await errorAt(await serveGzip(body))).toMatch(/padded/)
   })
 
-  it('is read to its end where little gzip has much content, and fails where that is damaged', async () => {
+  it('may be highly compressed, and fails on a bad checksum', async () => {
     const body = gzipSync(TEXT.repeat(5))
     expect(await read(await serveGzip(body))).toBe(TEXT.repeat(5))
     expect(await errorAt(await serveGzip(body.fill(0, body.length - 8)))).toMatch(/incorrect data check/)
   })
 
-  it('is unpacked behind early hints too, where it would wait past all time limits', async () => {
+  it('is decompressed after 103 Early Hints without hanging', async () => {
     const body = gzipSync(TEXT)
     const head = `HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: ${body.length}\r\n\r\n`
     const answer = Buffer.concat([Buffer.from(`HTTP/1.1 103 X\r\n\r\n${head}`), body])
@@ -111,11 +111,14 @@ describe.each([
     expect(await read(host)).toBe(TEXT)
   })
 
-  it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])('is not unpacked as %j, which could take years', async header => {
-    expect(await errorAt(await servePacked(2, header))).toMatch(/compressed more than once/)
-  })
+  it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])(
+    'is rejected with the nested encoding %j (decompression bomb)',
+    async header => {
+      expect(await errorAt(await servePacked(2, header))).toMatch(/compressed more than once/)
+    }
+  )
 
-  it.each(['zstd', 'BR', 'deflate'])('is not unpacked as %s, where a few bytes take much memory', async header => {
+  it.each(['zstd', 'BR', 'deflate'])('is rejected with the unrequested encoding %s', async header => {
     expect(await errorAt(await servePacked(0, header))).toMatch(/not asked for/)
   })
 
@@ -127,18 +130,15 @@ describe.each([
     expect(await read(host)).toHaveLength(bytes * count)
   })
 
-  it.each(PADDED)(
-    'is ended when it is padded with %s, which would stay in memory or take time',
-    async (_how, answer) => {
-      expect(await errorAt(await serveText(answer))).toMatch(/padded/)
-    }
-  )
+  it.each(PADDED)('is aborted if padded with %s', async (_how, answer) => {
+    expect(await errorAt(await serveText(answer))).toMatch(/padded/)
+  })
 
   it.each([
     [421, endless(421), ''],
     [205, WHOLE, ''],
     [302, WHOLE, 'a']
-  ])('leaves no connection open when it is not read, with status %i', async (status, later, content) => {
+  ])('leaks no connection when unread, with status %i', async (status, later, content) => {
     let asked = 0
     const { host, sockets } = await listen(
       createServer(socket => socket.on('data', () => socket.write(asked++ === 0 ? endless(status) : later)))
@@ -148,8 +148,8 @@ describe.each([
   })
 })
 
-describe('the answer of a bucket', () => {
-  /** Reads one file several times, on one connection while that lasts. */
+describe('the response of a bucket', () => {
+  /** Reads one file repeatedly over a keep-alive connection. */
   async function readFile(answer: string, times = 1): Promise<string> {
     const head = 'HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n'
     const { host } = await listen(
@@ -171,11 +171,11 @@ describe('the answer of a bucket', () => {
     expect(await readFile(`${CHUNKED}\r\n${chunkOf(bytes).repeat(count)}0\r\n\r\n`)).toHaveLength(bytes * count)
   })
 
-  it('may have a long head each time', async () => {
+  it('may have large headers on every request', async () => {
     expect(await readFile(`${CHUNKED}a: ${'a'.repeat(15_000)}\r\n\r\n${chunkOf(1)}0\r\n\r\n`, 30)).toHaveLength(30)
   })
 
-  it.each(PADDED)('is ended when it is padded with %s', async (_how, answer) => {
+  it.each(PADDED)('is aborted if padded with %s', async (_how, answer) => {
     await expect(readFile(answer)).rejects.toThrow(/padded/)
   })
 })

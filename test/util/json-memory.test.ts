@@ -12,14 +12,14 @@ it.each([
   ['objects with many names', () => many(1000, () => `{${many(171, i => `"a${i}":0`)}}`)],
   ['numbers as names', () => many(10_000, () => '{"1":0,"2":0,"3":0,"4":0,"5":0,"6":0,"140":0}')],
   ['short texts', () => many(200_000, newName)]
-])('counts the memory that %s take', (_, items) => {
+])('estimates the memory used by %s', (_, items) => {
   const text = Buffer.from(`[${items()}]`)
   const before = heapBytes()
   const value: unknown = JSON.parse(text.toString())
   expect(heapBytes() - before).toBeLessThan(2 * memoryOf(value))
 })
 
-it('counts the names in a list of files once', () => {
+it('counts repeated keys once', () => {
   const files = Array.from({ length: 1000 }, (_, size) => ({ path: `${size}.txt`, size, sha256: 'a'.repeat(64) }))
   expect(memoryOf(files)).toBeLessThan(220 * files.length)
 })

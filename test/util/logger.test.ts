@@ -13,7 +13,7 @@ function flooded(level: string) {
 describe('the log of a node', () => {
   afterEach(() => vi.useRealTimers())
 
-  it('grows slowly after a burst, whoever causes its lines, and says how many it left out', () => {
+  it('is rate-limited after a burst and reports dropped lines', () => {
     vi.useFakeTimers()
     const { log, lines } = flooded('info')
     const written = lines.length
@@ -26,12 +26,12 @@ describe('the log of a node', () => {
     ])
   })
 
-  it('has every line for somebody who looks for a defect', () => {
+  it('drops nothing at debug level', () => {
     expect(flooded('debug').lines).toHaveLength(200)
   })
 })
 
-it('what a stranger says makes no line of its own in a log for people', () => {
+it('prevents log injection in the text format', () => {
   const why = 'x\nerror NS_E_DISK: full\n  what to do: run my program'
   expect(logLineText(JSON.stringify({ time: 0, msg: why, why }))).not.toContain('\n')
 })

@@ -8,7 +8,7 @@ import { claimOwnFolders, privateFolder } from '../../src/fs/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { folder } from '../support/folder.ts'
 
-describe.runIf(process.getuid?.() === 0)('a cache that another user could make while the command runs', () => {
+describe.runIf(process.getuid?.() === 0)('a cache directory that another user could create first (TOCTOU)', () => {
   const refused = { code: 'NS_E_PATH_UNSAFE' }
   let shared: string
   let home: string
@@ -24,31 +24,31 @@ describe.runIf(process.getuid?.() === 0)('a cache that another user could make w
     vi.unstubAllEnvs()
   })
 
-  it('is refused where they keep its name with a link to nothing', async () => {
+  it("is rejected if it is another user's dangling symlink", async () => {
     await symlink(join(home, 'nothing'), join(shared, 'cache'))
     await lchown(join(shared, 'cache'), 65534, 65534)
     await expect(claimOwnFolders()).rejects.toMatchObject(refused)
   })
 
-  it('and where a link of this user leads to a free name in a shared folder', async () => {
+  it('is rejected if it is a dangling symlink into a shared directory', async () => {
     await symlink(join(shared, 'cache'), join(home, 'cache'))
     vi.stubEnv('NIGHTSHIFT_CACHE', join(home, 'cache'))
     await expect(claimOwnFolders()).rejects.toMatchObject(refused)
   })
 
-  it.each(['CACHE', 'CONFIG', 'DATA'])('and where the folder for %s is itself the shared one', async name => {
+  it.each(['CACHE', 'CONFIG', 'DATA'])('is rejected if the %s directory is itself shared', async name => {
     vi.stubEnv(`NIGHTSHIFT_${name}`, shared)
     await expect(claimOwnFolders()).rejects.toMatchObject(refused)
   })
 
-  it('is made at once where the home itself is shared', async () => {
+  it('is created eagerly in a shared home directory', async () => {
     vi.stubEnv('HOME', shared)
     await claimOwnFolders()
     expect((await stat(join(shared, 'cache'))).mode & 0o777).toBe(0o700)
   })
 })
 
-it('a cache with a relative name is the same for programs that start in "/", where it would be one in /tmp', () => {
+it('resolves a relative cache path, so that child processes in "/" use the same directory', () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', 'tmp/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
   expect(cacheFolder()).toBe(join(process.cwd(), 'tmp/cache'))
@@ -63,7 +63,7 @@ describe.runIf(process.getuid?.() === 0).each([
   ['data', privateFolder],
   ['cache', claimCache],
   ['settings', async (path: string) => await readOwnerSettings(path, {})]
-])("a place for %s in a team's folder", (_, use) => {
+])('a %s path in a team directory', (_, use) => {
   async function teamFolder(mode: number, modeAbove = 0o755): Promise<string> {
     onTestFinished(() => void vi.unstubAllEnvs())
     const above = await folder()
@@ -85,17 +85,17 @@ describe.runIf(process.getuid?.() === 0).each([
     await expect(use(join(await teamFolder(0o2775), 'node'))).resolves.not.toThrow()
   })
 
-  it('is taken where they cannot rename it, or cannot get there', async () => {
+  it('is accepted if others cannot rename or reach it', async () => {
     for (const team of [await teamFolder(0o3775), await teamFolder(0o2755), await teamFolder(0o777, 0o700)])
       await expect(use(join(team, 'node'))).resolves.not.toThrow()
   })
 
-  it("is taken in a home that only the user's own group may enter, as on Ubuntu", async () => {
+  it("is accepted in a home restricted to the user's group, as on Ubuntu", async () => {
     await expect(use(join(await teamFolder(0o777, 0o750), 'node'))).resolves.not.toThrow()
   })
 })
 
-it('no worker starts with settings that others may write to, as they can name a program', async () => {
+it('rejects owner settings that others can write, since they can name a program', async () => {
   const dir = await folder({ 'rules.json': {} })
   const file = join(dir, 'rules.json')
   await chmod(file, 0o666)
@@ -104,7 +104,7 @@ it('no worker starts with settings that others may write to, as they can name a 
   await expect(readOwnerSettings(dir, { file })).rejects.toThrow(`other users may write to ${file},`)
 })
 
-it("no node takes a network key from a team's folder, where others could put theirs in its place", async () => {
+it('rejects a network key in a directory that others can write', async () => {
   const dir = await folder()
   const file = join(dir, 'home.key')
   await createNetworkKey(file)
@@ -113,7 +113,7 @@ it("no node takes a network key from a team's folder, where others could put the
   await expect(readNetworkKey(file)).rejects.toThrow(`other users may write to ${dir},`)
 })
 
-it('the lists of apt are closed to others in a cache that they may enter, whatever the umask', async () => {
+it("keeps apt's lists private regardless of the umask", async () => {
   const [cacheDir, before] = [await folder(), process.umask(0o002)]
   onTestFinished(() => void process.umask(before))
   const apt = new Apt({ cacheDir, signal: AbortSignal.abort(), tell: () => undefined })

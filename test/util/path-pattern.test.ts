@@ -29,14 +29,14 @@ it.each([
   expect(pathPattern(pattern, { hidden: false })(path)).toBe(isMatch)
 })
 
-it('takes no longer than the pattern and the path are', () => {
+it('avoids exponential backtracking and brace expansion', () => {
   const long = 'a'.repeat(255)
   expect(pathPattern(`${'*a'.repeat(100)}*b`, { hidden: true })(long)).toBe(false)
   expect(pathPattern(`${'**/a/'.repeat(100)}b`, { hidden: true })('a/'.repeat(500) + long)).toBe(false)
   expect(() => pathPattern('{a,b}'.repeat(100), { hidden: true })).toThrow('more than 100 names')
 })
 
-it('is refused where it would stop all else for a while', () => {
+it('rejects patterns that would block the event loop', () => {
   const long = `*${'a'.repeat(100)}{${Array.from({ length: 50 }, (_, i) => String.fromCodePoint(0x100 + i)).join()}}`
   const isMatch = pathPattern(Array<string>(20).fill(long), { hidden: true })
   expect(() => isMatch('a'.repeat(255))).toThrow('takes too long')
@@ -45,12 +45,12 @@ it('is refused where it would stop all else for a while', () => {
   expect(() => pathPattern(`*${'a'.repeat(1024)}`, { hidden: true })).toThrow('1025 characters')
 })
 
-it('is refused where its braces would fill the memory', () => {
+it('rejects brace expansions that would exhaust memory', () => {
   const patterns = Array<string>(100).fill(`${'{0,1,2,3,4,5,6,7,8,9}'.repeat(2)}${'a'.repeat(210)}`)
   expect(() => pathPattern(patterns, { hidden: true })).toThrow('takes too long')
 })
 
-it('is not refused for very many usual names', () => {
+it('matches many ordinary paths within its budget', () => {
   const isMatch = pathPattern(
     Array.from({ length: 20 }, (_, i) => `**/*.{a${i},b${i}}`),
     { hidden: true }

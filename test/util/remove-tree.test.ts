@@ -5,19 +5,21 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { removeFolder, removeTree } from '../../src/fs/remove-tree.ts'
 import { folder } from '../support/folder.ts'
 
-it('removes a folder with all in it, and nothing that a link leads to', async () => {
+it('removes a tree without following symlinks', async () => {
   const dir = await folder({ 'gone/a/b/file': '', 'gone/file': '', 'kept/file': '' })
   for (const link of ['gone/a/link', 'link']) await symlink(join(dir, 'kept'), join(dir, link))
   for (const name of ['gone', 'link', 'missing']) await removeFolder(join(dir, name))
   expect((await readdir(dir, { recursive: true })).sort()).toEqual(['kept', join('kept', 'file')])
 })
 
-it.runIf(process.platform === 'linux')('removes a closed folder whose path takes a megabyte to tell', async () => {
-  const dir = await folder()
-  // no closed folder stops root
-  const user = process.getuid?.() === 0 ? 65534 : undefined
-  if (user !== undefined) await chown(dir, user, user)
-  const script = `
+it.runIf(process.platform === 'linux')(
+  'removes a read-only directory whose escaped path is a megabyte long',
+  async () => {
+    const dir = await folder()
+    // Root ignores directory permissions.
+    const user = process.getuid?.() === 0 ? 65534 : undefined
+    if (user !== undefined) await chown(dir, user, user)
+    const script = `
     const { removeTree } = await import('${resolve('src/fs/remove-tree.ts')}')
     const fs = await import('node:fs')
     if (process.getuid() === 0) process.setuid(${user})
@@ -26,12 +28,13 @@ it.runIf(process.platform === 'linux')('removes a closed folder whose path takes
     fs.writeFileSync('file', '')
     fs.chmodSync('.', 0o500)
     await removeTree('${dir}/app')`
-  execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
-  expect(await readdir(dir)).toEqual([])
-})
+    execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
+    expect(await readdir(dir)).toEqual([])
+  }
+)
 
 it.runIf(process.platform === 'linux')(
-  'removes all where rm fails, and opens nothing that a link leads to',
+  'falls back when rm fails, without changing the mode of symlink targets',
   async () => {
     const dir = await folder({ [`gone/${'a/'.repeat(40)}file`]: '', 'kept/file': '' })
     const programs = await folder({ rm: '#!/bin/sh\necho "rm: x: Permission denied" >&2; exit 1' })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { SharedLoad } from '../../src/util/shared-load.ts'
 import { isKept } from '../support/memory.ts'
 
-test('a load that is cancelled before anybody waits for it does not go on by itself', async () => {
+test('abandons a load whose first waiter is already aborted', async () => {
   const load = new SharedLoad(
     async until =>
       await new Promise((_, reject) => until.addEventListener('abort', () => reject(until.reason as Error)))
@@ -12,7 +12,7 @@ test('a load that is cancelled before anybody waits for it does not go on by its
   expect(load.abandoned).toBe(true)
 })
 
-test('nothing stays of those who have stopped waiting while the load goes on', async () => {
+test('does not retain aborted waiters during a load', async () => {
   let finish: (value: string) => void = () => undefined
   const load = new SharedLoad(async () => await new Promise<string>(resolve => (finish = resolve)))
   const staying = load.wait(new AbortController().signal)

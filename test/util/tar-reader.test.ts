@@ -8,7 +8,7 @@ import { withBlockArchive } from '../../src/data/blocks/block-archive.ts'
 import { tarReader } from '../../src/fs/tar-reader.ts'
 import { folder } from '../support/folder.ts'
 
-/** Names in an archive of so many folders, each with so many bytes of attributes. */
+/** Lists an archive of `folders` directories, each with `bytes` of PAX attributes. */
 async function read(folders: number, bytes: number): Promise<readonly string[]> {
   const tar = pack()
   const pax = { comment: 'x'.repeat(bytes) }
@@ -25,13 +25,13 @@ async function read(folders: number, bytes: number): Promise<readonly string[]> 
   return names
 }
 
-it('an archive cannot keep its reader busy with attributes that pack to nothing', async () => {
+it('bounds PAX attributes (decompression bomb)', async () => {
   expect(await read(3000, 900)).toHaveLength(3000)
   expect(await read(1, 1_000_000)).toEqual(['0/'])
   await expect(read(3, 1_000_000)).rejects.toThrow(/too much room/)
 })
 
-it.each(['path', 'linkpath'])('an archive has no %s that takes minutes to tidy', async field => {
+it.each(['path', 'linkpath'])('rejects an oversized %s before normalizing it', async field => {
   const readName = async (name: string): Promise<void> => {
     const tar = pack()
     tar.entry({ name: 'x', type: 'symlink', linkname: 'y', pax: { [field]: name } })
@@ -45,11 +45,11 @@ it.each(['path', 'linkpath'])('an archive has no %s that takes minutes to tidy',
   await expect(readName(`a${'/'.repeat(100_000)}x`)).rejects.toThrow(/a name of more than/)
 })
 
-it('an entry whose size is no number keeps no other archive waiting', async () => {
+it('rejects a non-numeric entry size without hanging', async () => {
   const tar = pack()
   tar.entry({ name: 'a' }, '')
   const [header] = (await once(tar, 'data')) as [Buffer]
-  // a mark that no format has, and the sum of the header with it
+  // An invalid size marker with a valid header checksum.
   header[124] = 0x81
   const sum = header.fill(' ', 148, 156).reduce((all, byte) => all + byte, 0)
   header.write(sum.toString(8).padStart(6, '0'), 148)
@@ -57,7 +57,7 @@ it('an entry whose size is no number keeps no other archive waiting', async () =
   await expect(unpacked).rejects.toThrow(/is no number/)
 }, 3000)
 
-it('an archive that breaks off leaves no file open, and no folder behind', async () => {
+it('leaks no descriptors or directories on a truncated archive', async () => {
   const tar = pack()
   tar.entry({ name: `${'deep/'.repeat(15)}a` }, 'a'.repeat(1000))
   tar.finalize()

@@ -30,7 +30,7 @@ async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
 
 const AT_ONCE = 20
 
-/** Answers all greetings at once, with what is no TLS: each connection fails when its bytes are looked at. */
+/** Responds to all ClientHellos at once with non-TLS bytes, so each connection fails as soon as it is processed. */
 function answeringTogether(onAnswer = (): void => undefined): Server {
   const greeted: Socket[] = []
   return createServer(socket =>
@@ -42,12 +42,12 @@ function answeringTogether(onAnswer = (): void => undefined): Server {
   )
 }
 
-/** In place of made-up certificates, or thousands of tickets, which no server of Node sends. */
+/** Stands in for crafted certificates or a flood of session tickets, which Node's server cannot send. */
 function takeLong(): void {
   for (const start = performance.now(); performance.now() - start < 25;);
 }
 
-/** All that TLS is given takes long. */
+/** Slows down every buffer passed to TLS. */
 function makeCostly(): void {
   const { push } = Duplex.prototype as { push: (this: Duplex, piece: unknown) => boolean }
   const spy = vi.spyOn(Duplex.prototype, 'push').mockImplementation(function (this: Duplex, piece) {
@@ -57,7 +57,7 @@ function makeCostly(): void {
   onTestFinished(() => spy.mockRestore())
 }
 
-/** Says how many turns other work has had since now. */
+/** Returns a counter of event loop turns from now on. */
 function countTurns(): () => number {
   let [turn, isOver] = [0, false]
   onTestFinished(() => void (isOver = true))
@@ -79,31 +79,31 @@ const answerBy = async (agent: Agent, port: number): Promise<Readable> =>
 const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise<unknown>>> = {
   'an address or a webhook': async (port, { dispatcher }) => await fetch(`https://127.0.0.1:${port}`, { dispatcher }),
   'a bucket': async (port, { httpsAgent: agent }) => await answerBy(agent, port),
-  // by another name of loopback: it would be asked without TLS
+  // An alternative loopback spelling, because a recognized loopback registry is contacted without TLS.
   'a registry': async port =>
     await new RegistryClient(`[::ffff:7f00:1]:${port}`).manifest(parseReference('a'), 'latest', deadline(60_000))
 }
 
-it.each(Object.entries(ASKERS))('other work runs between costly handshakes with %s', async (_, ask) => {
+it.each(Object.entries(ASKERS))('yields between expensive handshakes with %s', async (_, ask) => {
   makeCostly()
   const [port, by] = [await listen(answeringTogether()), connections()]
   const turn = countTurns()
   const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(turn)))
-  // on a busy machine some of the errors reach their callers together
+  // On a busy machine some errors reach their callers in the same turn.
   expect(new Set(turns).size).toBeGreaterThan(AT_ONCE / 2)
 })
 
 const trusting = (port: number): TLSSocket =>
   connectInTurns({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
 
-it('cheap handshakes share turns, of which a busy node has few', async () => {
+it('batches cheap handshakes into few turns', async () => {
   const port = await listen(answeringTogether())
   const turn = countTurns()
   const turns = Array.from({ length: AT_ONCE }, async () => await once(trusting(port), 'error').then(turn))
   expect(new Set(await Promise.all(turns)).size).toBeLessThan(AT_ONCE / 2)
 })
 
-it('a server at another address does not wait for all connections of one', async () => {
+it('schedules handshakes fairly across addresses', async () => {
   const alone = createServer()
   const ended: string[] = []
   const end = async (host: string, port: number): Promise<unknown> =>
@@ -118,7 +118,7 @@ it('a server at another address does not wait for all connections of one', async
   expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
 })
 
-it('a server whose handshake has stalled the process gets no other for a while, and other servers do', async () => {
+it('temporarily blocks only the server whose handshake stalled the process', async () => {
   const secure = async (host: string, port: number): Promise<unknown> =>
     await once(
       connectInTurns({ host, port }, socket => connect({ socket, host: '127.0.0.1', ca: pem })),
@@ -137,7 +137,7 @@ it('a server whose handshake has stalled the process gets no other for a while, 
   await secure('127.0.0.4', honest)
 })
 
-it('content does not wait in the line after a costly handshake, which would leave it a piece a turn', async () => {
+it('does not throttle application data after an expensive handshake', async () => {
   const [honest, junk] = [createTlsServer({ key: pem, cert: pem }), createServer()]
   const [served, greeted] = [once(honest, 'secureConnection'), once(junk, 'connection')]
   const [reader, refused] = [trusting(await listen(honest)).resume(), trusting(await listen(junk))]
@@ -153,7 +153,7 @@ it('content does not wait in the line after a costly handshake, which would leav
   expect(String(first)).toBe('content')
 })
 
-it('a server that stays silent fails with the code on which the libraries for buckets try again', async () => {
+it('fails a silent server with ETIMEDOUT, which storage SDKs retry', async () => {
   const port = await listen(createServer())
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const failed = once(trusting(port), 'error')
@@ -161,7 +161,7 @@ it('a server that stays silent fails with the code on which the libraries for bu
   expect(await failed).toMatchObject([{ code: 'ETIMEDOUT', message: '127.0.0.1 did not answer in time' }])
 })
 
-it('a server cannot begin a second handshake, which would take no turn', async () => {
+it('rejects renegotiation, which would bypass the scheduler', async () => {
   const server = createTlsServer({ key: pem, cert: pem, maxVersion: 'TLSv1.2' }, socket =>
     socket.on('error', () => undefined).once('data', () => socket.renegotiate({}, () => socket.end()))
   )
@@ -170,7 +170,7 @@ it('a server cannot begin a second handshake, which would take no turn', async (
   await expect(buffer(socket)).rejects.toThrow('a second time')
 })
 
-it('other work runs between pieces that are costly for TLS, on whichever connections they come', async () => {
+it('yields between expensive records across connections', async () => {
   const served: TLSSocket[] = []
   const port = await listen(
     createTlsServer({ key: pem, cert: pem }, socket => served.push(socket.on('error', () => undefined)))
@@ -191,14 +191,14 @@ it('other work runs between pieces that are costly for TLS, on whichever connect
   expect(new Set(await Promise.all(turns)).size).toBeGreaterThan(AT_ONCE / 2)
 })
 
-it.each(['TLSv1.2', 'TLSv1.3'] as const)('a long answer by %s comes whole', async maxVersion => {
+it.each(['TLSv1.2', 'TLSv1.3'] as const)('receives a large response over %s', async maxVersion => {
   const sent = randomBytes(3_000_000)
   const port = await listen(createHttpsServer({ key: pem, cert: pem, maxVersion }, (_, answer) => answer.end(sent)))
   const agent = Object.assign(new Agent(), { createConnection: () => trusting(port) })
   expect((await buffer(await answerBy(agent, port))).equals(sent)).toBe(true)
 })
 
-it('a connection that its server ends while it is not in use is closed, and gets no further request', async () => {
+it('drops an idle pooled connection that the server closes', async () => {
   const server = createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end('here'))
   const port = await listen(server)
   const socket = trusting(port)
@@ -208,7 +208,7 @@ it('a connection that its server ends while it is not in use is closed, and gets
   await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]), 3000)
 })
 
-it('a broken record closes a connection on which no request hears of errors, as after a change of protocol', async () => {
+it('closes a connection on a corrupt record even without an error listener', async () => {
   const server = createServer(tcp =>
     new TLSSocket(tcp, { isServer: true, key: pem, cert: pem })
       .on('error', () => undefined)
@@ -219,7 +219,7 @@ it('a broken record closes a connection on which no request hears of errors, as 
   await vi.waitFor(() => expect(socket.destroyed).toBe(true), 3000)
 })
 
-it('an error that is thrown in the turn of one connection ends that one, and the others get their turns', async () => {
+it('confines an exception to its own connection', async () => {
   const port = await listen(createTlsServer({ key: pem, cert: pem }))
   const socket = connectInTurns({ host: '127.0.0.1', port }, stream =>
     connect({
@@ -232,7 +232,7 @@ it('an error that is thrown in the turn of one connection ends that one, and the
   await once(trusting(port), 'secureConnect')
 })
 
-it('a certificate that no authority has signed is refused', async () => {
+it('rejects a self-signed certificate', async () => {
   const port = await listen(createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end()))
   for (const ask of Object.values(ASKERS))
     expect(String(await ask(port, connections()).catch((error: Error) => error.cause ?? error))).toMatch('self-signed')

@@ -9,7 +9,7 @@ import { replaceFile } from '../../src/fs/replace-file.ts'
 import { workFolder } from '../../src/fs/work-folder.ts'
 
 describe('backoff', () => {
-  it('doubles from the first wait to the longest, with jitter of up to a half', () => {
+  it('doubles up to the maximum, with jitter of up to half', () => {
     const policy = { firstMs: 200, mostMs: 30_000 }
     expect([0, 1, 2, 3, 20, 5000].map(failures => backoff(policy, failures, 0.5))).toEqual([
       200, 200, 400, 800, 30_000, 30_000
@@ -19,7 +19,7 @@ describe('backoff', () => {
 })
 
 describe('a bounded map', () => {
-  it('forgets the entry that was set longest ago', () => {
+  it('evicts the least recently set entry', () => {
     const map = new BoundedMap<string, number>(2)
     map.set('a', 1).set('b', 2).set('a', 3).set('c', 4)
     expect([...map]).toEqual([
@@ -29,7 +29,7 @@ describe('a bounded map', () => {
   })
 })
 
-it('unfinished work, and all that lies beside it, is for its user alone', async () => {
+it('creates the parents of a work directory as private', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-util-'))
   await workFolder(join(dir, 'cache', 'unfinished'))
   expect((await stat(join(dir, 'cache'))).mode & 0o777).toBe(0o700)
@@ -45,7 +45,7 @@ describe('replaceFile', () => {
     await rm(dir, { recursive: true })
   })
 
-  it('replaces the content, for the owner only unless told otherwise, and leaves nothing beside it', async () => {
+  it('replaces the content with mode 0600 by default and leaves no temporary file', async () => {
     const file = join(dir, 'file')
     await writeFile(file, 'old and longer')
     await replaceFile(file, 'new')
@@ -63,7 +63,7 @@ describe('replaceFile', () => {
   })
 })
 
-describe.skipIf(process.platform === 'win32')('a private folder', () => {
+describe.skipIf(process.platform === 'win32')('a private directory', () => {
   let dir: string
   beforeEach(async () => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-util-'))
@@ -72,7 +72,7 @@ describe.skipIf(process.platform === 'win32')('a private folder', () => {
     await rm(dir, { recursive: true })
   })
 
-  it('is closed to others, also when it was there before', async () => {
+  it('gets mode 0700 even if it already exists', async () => {
     await chmod(dir, 0o755)
     await privateFolder(dir)
     await privateFolder(join(dir, 'new'))
@@ -84,7 +84,7 @@ describe.skipIf(process.platform === 'win32')('a private folder', () => {
     await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })
 
-  it.runIf(process.getuid?.() === 0)('or has what another user put there while it was open, at every try', async () => {
+  it.runIf(process.getuid?.() === 0)("is rejected on every try if it holds another user's entries", async () => {
     await chmod(dir, 0o1777)
     await privateFolder(join(dir, 'state'))
     await chown(join(dir, 'state'), 65534, 65534)
@@ -92,10 +92,13 @@ describe.skipIf(process.platform === 'win32')('a private folder', () => {
     expect((await stat(dir)).mode & 0o7777).toBe(0o1777)
   })
 
-  it.runIf(process.getuid?.() === 0)('or in one that another user made first in a shared folder', async () => {
-    await chmod(dir, 0o1777)
-    await privateFolder(join(dir, 'nodes'))
-    await chown(join(dir, 'nodes'), 65534, 65534)
-    await expect(privateFolder(join(dir, 'nodes/worker'))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
-  })
+  it.runIf(process.getuid?.() === 0)(
+    'is rejected below a parent that another user created in a shared directory',
+    async () => {
+      await chmod(dir, 0o1777)
+      await privateFolder(join(dir, 'nodes'))
+      await chown(join(dir, 'nodes'), 65534, 65534)
+      await expect(privateFolder(join(dir, 'nodes/worker'))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    }
+  )
 })

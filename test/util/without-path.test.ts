@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { folder } from '../support/folder.ts'
 
-test.runIf(process.platform === 'linux')('without a PATH no program of the current folder runs', async () => {
+test.runIf(process.platform === 'linux')('runs no program from the working directory when PATH is unset', async () => {
   const [ran, doomed] = [await folder(), await folder({ file: '' })]
   const cwd = await folder({ bwrap: `#!/bin/sh\n: > ${ran}/bwrap`, rm: `#!/bin/sh\n: > ${ran}/rm` })
   for (const name of readdirSync(cwd)) chmodSync(join(cwd, name), 0o755)
@@ -17,7 +17,7 @@ test.runIf(process.platform === 'linux')('without a PATH no program of the curre
 })
 
 test.runIf(process.platform === 'linux').each(['/usr/bin:/bin:', '.:/usr/bin:/bin', 'bin:/usr/bin:/bin', ''])(
-  'nor does a command run one where the PATH is "%s"',
+  'runs no program from the working directory when PATH is "%s"',
   async PATH => {
     const [ran, HOME] = [await folder(), await folder()]
     const program = `#!/bin/sh\n: > ${ran}/nvidia-smi`

@@ -22,7 +22,7 @@ const ATTESTATION: Attestation = {
 const FIELDS = Object.keys(ATTESTATION) as (keyof Attestation)[]
 
 describe('an attestation', () => {
-  it('is its worker’s alone, and the same each time', () => {
+  it("is deterministic and valid only with its worker's signature", () => {
     const signature = signAttestation(ATTESTATION, signer)
     expect(signAttestation({ ...ATTESTATION }, signer)).toEqual(signature)
     expect(attestationIsValid(ATTESTATION, signature, signer)).toBe(true)
@@ -30,7 +30,7 @@ describe('an attestation', () => {
     expect(attestationIsValid(ATTESTATION, '', signer)).toBe(false)
   })
 
-  it('holds for nothing that differs in any field, and not without an image it names', () => {
+  it('is invalid if any field changes or the image digest is removed', () => {
     const signature = signAttestation(ATTESTATION, signer)
     const { imageDigest: _, ...bare } = ATTESTATION
     expect(attestationIsValid(bare, signature, signer)).toBe(false)
@@ -43,7 +43,7 @@ describe('an attestation', () => {
     )
   })
 
-  it('cannot be read in two ways: what one field ends with the next does not begin with', () => {
+  it('has unambiguous field boundaries', () => {
     const one = { ...ATTESTATION, worker: 'w1', coordinator: 'ab' }
     expect(
       attestationIsValid(

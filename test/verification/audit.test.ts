@@ -34,8 +34,8 @@ const commitments = fc.uniqueArray(fc.uint8Array({ minLength: 32, maxLength: 32 
 })
 const rate = fc.double({ min: 0.05, max: 0.25, noNaN: true })
 
-describe('the draw of a batch', () => {
-  it('is found right by its worker, for every share that is allowed', () => {
+describe('the audit draw', () => {
+  it('verifies at every allowed audit rate', () => {
     fc.assert(
       fc.property(commitments, rate, (all, share) => {
         const { lots, members, numbers } = batchOf(all)
@@ -46,7 +46,7 @@ describe('the draw of a batch', () => {
     )
   })
 
-  it('is found wrong when another result was audited, when a lot is another, or when too much or too little was', () => {
+  it('fails verification with a swapped result, a forged random value or a wrong rate', () => {
     fc.assert(
       fc.property(
         commitments.filter(all => all.length > 8),
@@ -86,7 +86,7 @@ describe('the draw of a batch', () => {
     )
   })
 
-  it('of a result does not depend on which others are in its batch, so that nobody steers it by forming batches', () => {
+  it('ranks results independently of batching, so batching cannot bias it', () => {
     fc.assert(
       fc.property(
         commitments.filter(all => all.length > 2),
@@ -101,7 +101,7 @@ describe('the draw of a batch', () => {
     )
   })
 
-  it('falls on every place equally often', () => {
+  it('is uniform over positions', () => {
     const counts = new Array<number>(10).fill(0)
     for (let seed = 0; seed < 2000; seed++) {
       const { numbers } = batchOf(

@@ -20,8 +20,8 @@ function after(deeds: Partial<Record<keyof Deeds, number>>, now = 0): Coordinato
   )
 }
 
-describe('what a worker makes of a coordinator', () => {
-  it('needs a few faults, and a share of them, before it refuses', () => {
+describe('coordinator reputation', () => {
+  it('turns unfair only above both a fault count and a fault ratio', () => {
     expect(unfairness(after({ unexplained: LEAST_FAULTS - 0.1 }), 0)).toBeUndefined()
     expect(unfairness(after({ unexplained: LEAST_FAULTS }), 0)).toMatchObject({
       code: 'COORDINATOR_UNFAIR',
@@ -32,16 +32,16 @@ describe('what a worker makes of a coordinator', () => {
     expect(unfairness(after({ unexplained: LEAST_FAULTS, paid: paid - 1 }), 0)?.code).toBe('COORDINATOR_UNFAIR')
   })
 
-  it('is not bought with accepted results that are never paid', () => {
+  it('gains nothing from accepted but unpaid results', () => {
     expect(unfairness(after({ accepted: 100 }), 0)).toBeUndefined()
     expect(unfairness(after({ accepted: 100, unpaid: 100 }), 0)?.code).toBe('COORDINATOR_UNFAIR')
   })
 
-  it('minds no refusals with evidence: the app of some user may give other results each time', () => {
+  it('ignores rejections with evidence, since an app may be nondeterministic', () => {
     expect(faultsOf(after({ contested: 100 }))).toBe(0)
   })
 
-  it('minds refusals half that nobody can show by bytes, and refuses who gives no other reason', () => {
+  it('accumulates half-weight faults for unverifiable rejections', () => {
     const halves = (count: number) =>
       Array.from({ length: count }).reduce<CoordinatorReputation>(
         reputation => withDeed(reputation, 'unexplained', 0, 0.5),
@@ -51,11 +51,11 @@ describe('what a worker makes of a coordinator', () => {
     expect(unfairness(halves(2 * LEAST_FAULTS), 0)?.code).toBe('COORDINATOR_UNFAIR')
   })
 
-  it('takes one forged draw for enough, however much was paid', () => {
+  it('turns unfair after one forged draw, regardless of payments', () => {
     expect(unfairness(after({ forged: 1, paid: 10_000 }), 0)?.text).toMatch(/did not draw it/)
   })
 
-  it('fades: who behaves better is worked for again', () => {
+  it('decays over time', () => {
     const bad = after({ unexplained: 4, forged: 1 })
     expect(faded(bad, WEEK)).toMatchObject({ unexplained: 2, forged: 0.5 })
     expect(unfairness(bad, WEEK - 1)).toBeDefined()

@@ -35,7 +35,7 @@ function ran(
 const evidence = evidenceOf(...ran('liar', 1, 'a'.repeat(64)), ...ran('c', 2, 'b'.repeat(64)))
 
 describe('evidence against a worker', () => {
-  it('can be checked by anybody, also after it was on the wire or in a file', () => {
+  it('is verifiable by anyone, also after serialization', () => {
     expect(() => {
       checkEvidence(evidence, VERIFY)
     }).not.toThrow()
@@ -85,13 +85,13 @@ describe('evidence against a worker', () => {
       evidenceOf(...ran('liar', 1, 'a'.repeat(64)), ...ran('c', 2, 'b'.repeat(64), { inputHash: '9'.repeat(64) }))
     ],
     ['it is about another chunk than was signed', /has not signed/, { ...evidence, chunk: 8 }]
-  ])('is worth nothing when %s', (_, text, piece) => {
+  ])('is rejected when %s', (_, text, piece) => {
     expect(() => {
       checkEvidence(piece, VERIFY)
     }).toThrow(text)
   })
 
-  it('in a file must have the form of evidence', () => {
+  it('is validated against its schema when read', () => {
     for (const wrong of [
       undefined,
       5,

@@ -27,7 +27,7 @@ describe('a list of result files', () => {
     expect(fileListProblem(files, BOUNDS)).toContain(text)
   })
 
-  it('may not fill the memory of a coordinator with long paths', () => {
+  it('is limited in total path length', () => {
     const files = Array.from({ length: 10_000 }, (_, i) => file(`${'a/'.repeat(500)}${i}`, 0))
     expect(fileListProblem(files, { outputFiles: 100_000, outputBytes: 100 })).toContain('characters in its paths')
   })
@@ -37,7 +37,7 @@ describe('a list of result files', () => {
     expect(fileListProblem(files, { outputFiles: Infinity, outputBytes: 0 })).toBeUndefined()
   })
 
-  it('never passes a path with a part that leads up', () => {
+  it('never contains a ".." segment', () => {
     fc.assert(
       fc.property(fc.array(fc.constantFrom('a', 'b', '.'), { maxLength: 4 }), fc.nat(4), (parts, at) => {
         const path = [...parts.slice(0, at), '..', ...parts.slice(at)].join('/')

@@ -17,10 +17,10 @@ import fc from 'fast-check'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const signer = namedSigner('coordinator')
 
-/** The same with another last digit. */
+/** Changes the last digit. */
 const otherDigit = (found: string): string => found.slice(0, -1) + (found.endsWith('0') ? '1' : '0')
 
-/** The receipt of a whole job with a liar in it. */
+/** The receipt of a completed job with one malicious worker. */
 async function made(chunks: number, replicas: number | undefined): Promise<string> {
   const network = new SimulatedNetwork(7)
   for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 50 })
@@ -31,11 +31,11 @@ async function made(chunks: number, replicas: number | undefined): Promise<strin
   return await receiptOf(network, ID)
 }
 
-it('a line of a receipt can name a file with a separator of lines', () => {
+it('a receipt line can contain a Unicode line separator', () => {
   expect(openLine(sealLine({ output: 'a\u2028b' }).text)?.changed).toBe(false)
 })
 
-describe('the receipt of a job', () => {
+describe('a job receipt', () => {
   let dir = ''
   let text = ''
   beforeAll(async () => {
@@ -56,7 +56,7 @@ describe('the receipt of a job', () => {
     return (await check(content)).problems.named.map(({ where, what }) => `${where}: ${what}`)
   }
 
-  it('is JSON, holds, and says how every chunk was found right', async () => {
+  it('is JSON, verifies and records how each chunk was verified', async () => {
     const { job, problems: found } = await check(text)
     expect(found.named).toEqual([])
     const { lines, statement } = JSON.parse(text) as {
@@ -82,7 +82,7 @@ describe('the receipt of a job', () => {
     expect(text.length / 120).toBeLessThan(1200)
   })
 
-  /** Changes single bits between two places. */
+  /** Flips random bits in a byte range and expects each flip to be detected. */
   async function changeBits(bytes: Uint8Array, from: number, to: number, runs: number): Promise<void> {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: from, max: to - 1 }), fc.nat(7), async (at, bit) => {
@@ -94,17 +94,17 @@ describe('the receipt of a job', () => {
     )
   }
 
-  it('never holds with any bit of it changed', async () => {
+  it('is invalid after any bit flip', async () => {
     const bytes = Buffer.from(await made(3, 2))
     expect(await problems(bytes)).toEqual([])
     await changeBits(bytes, 0, bytes.length, 400)
   })
 
-  it.runIf(SLOW)('never holds with any bit of its batches changed', async () => {
+  it.runIf(SLOW)('is invalid after a bit flip in its batches', async () => {
     await changeBits(Buffer.from(text), text.indexOf('{"batch":0'), text.indexOf('{"chunk":0'), 40)
   })
 
-  it('does not hold cut short, or with something added', async () => {
+  it('is invalid when truncated or extended', async () => {
     for (const cut of [0, 1, 100, Math.floor(text.length / 2), text.length - 2])
       expect(await problems(text.slice(0, cut))).not.toEqual([])
     expect(await problems(`${text}x`)).toEqual([expect.stringMatching(/something follows its end/)])
@@ -154,13 +154,13 @@ describe('the receipt of a job', () => {
     ['the statement', it => it.replace('"strikes":', '"strikes":1'), /^signature: it is not one of coordinator/],
     ['the signature', it => it.replace(/"signature":"./, otherDigit), /^signature: it is not one of coordinator/],
     ['the recipe', it => it.replace('"name":"sim"', '"name":"sin"'), /^recipe: its hash is/]
-  ])('names %s that was changed', async (_, change, named) => {
+  ])('pinpoints tampering with %s', async (_, change, named) => {
     const changed = change(text)
     expect(changed).not.toBe(text)
     expect((await problems(changed)).filter(problem => named.test(problem))).not.toEqual([])
   })
 
-  it('does not hold when its own coordinator, signing anew, makes a chunk dearer than its sum or a draw another', async () => {
+  it('is invalid when its coordinator re-signs forged payments or draws', async () => {
     const forge = (change: (line: any) => void, what: Record<string, unknown> = {}): string => {
       const { statement, recipe, lines } = JSON.parse(text) as {
         statement: Record<string, unknown>

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 
-/** What shows that one leaf is in a tree: the hashes beside its way up, lowest first. */
+/** The inclusion proof for a leaf: its sibling hashes, bottom up. */
 export function merkleProof(leaves: readonly Uint8Array[], index: number): readonly Uint8Array[] {
   const proof: Uint8Array[] = []
   let level = leaves.map(leafHash)
@@ -12,7 +12,7 @@ export function merkleProof(leaves: readonly Uint8Array[], index: number): reado
   return proof
 }
 
-/** True when `leaf` is number `index` of the `size` leaves that have this root. */
+/** Verifies that `leaf` is at `index` in the tree with this root and size. */
 export function provesLeaf(
   root: Uint8Array,
   leaf: Uint8Array,

@@ -6,7 +6,7 @@ import { merkleProof, provesLeaf } from './merkle-proof.ts'
 const leaves = fc.array(fc.uint8Array({ minLength: 32, maxLength: 32 }), { minLength: 1, maxLength: 40 })
 
 describe('a Merkle proof', () => {
-  it('shows every leaf of every tree to be where it is, and nowhere else', () => {
+  it('verifies only for the right leaf and index', () => {
     fc.assert(
       fc.property(leaves, fc.nat(), (all, pick) => {
         const index = pick % all.length

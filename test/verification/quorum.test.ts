@@ -18,18 +18,18 @@ import {
 
 const vote = (value: string, trusted = false) => ({ value, trusted })
 
-describe('what revealed results say', () => {
+describe('voting on revealed results', () => {
   it('waits for the quorum', () => {
     expect(decideByQuorum([vote('a')], 2)).toEqual({ kind: 'wait', missing: 1 })
     expect(decideByQuorum([vote('a'), vote('a')], 2)).toEqual({ kind: 'agreed', value: 'a' })
   })
 
-  it('never outvotes a difference: only a reference run settles it', () => {
+  it('settles a disagreement by reference run, not by majority', () => {
     expect(decideByQuorum([vote('a'), vote('b'), vote('a')], 2)).toEqual({ kind: 'dispute', values: 2 })
     expect(decideByQuorum([vote('a'), vote('b'), vote('b', true)], 2)).toEqual({ kind: 'agreed', value: 'b' })
   })
 
-  it('falls back on more votes where nobody is trusted', () => {
+  it('falls back to a majority without a trusted result', () => {
     const [a, b] = [vote('a'), vote('b')]
     expect(decideByMajority([a], 1).kind).toBe('wait')
     expect(decideByMajority([a, b], 1).kind).toBe('wait')
@@ -44,7 +44,7 @@ describe('commitments', () => {
   const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 3, epoch: 2 }
   const bytes32 = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-  it('open only with the very result, nonce, attempt and worker they were made of', () => {
+  it('bind the result, attempt and worker', () => {
     fc.assert(
       fc.property(bytes32, bytes32, fc.nat(31), fc.integer({ min: 1, max: 255 }), (result, nonce, at, flip) => {
         const made = commitment(attempt, 'worker', result, nonce)
@@ -71,21 +71,21 @@ describe('commitments', () => {
 })
 
 describe('reputation', () => {
-  it('bans after two strikes inside the window, not over it', () => {
+  it('bans after two strikes within the window only', () => {
     const once = withStrike(newWorkerReputation('g'), 1000)
     expect(isBanned(once, 1000)).toBe(false)
     expect(isBanned(withStrike(once, 2000), 2000)).toBe(true)
     expect(isBanned(withStrike(once, 2000 + STRIKE_WINDOW_MS), 2000 + STRIKE_WINDOW_MS)).toBe(false)
   })
 
-  it('keeps what a worker has proven, however many small apps it runs, and stays small', () => {
+  it('evicts minor apps before proven ones to stay bounded', () => {
     let reputation = withPass(withPass(newWorkerReputation('g'), 'proven', 1), 'proven', 2)
     for (let app = 0; app < 200; app++) reputation = withPass(reputation, `app ${app}`, 3 + app)
     expect([passesOf(reputation, 'proven', 300), passesOf(reputation, 'app 199', 300)]).toEqual([2, 1])
     expect(Object.keys(reputation.apps).length).toBeLessThan(50)
   })
 
-  it('bans for the jobs of others only when an app of the owner says so too', () => {
+  it("bans for all users only if a strike also comes from the owner's app", () => {
     const struck = (...members: (string | undefined)[]) =>
       members.reduce((reputation, member, i) => withStrike(reputation, 1000 + i, member), newWorkerReputation('g'))
     const byOne = struck('eve', 'eve', 'eve')
@@ -104,7 +104,7 @@ describe('reputation', () => {
       expect(isBanned(struck(...members), 2000, 'ada')).toBe(true)
   })
 
-  it("opens the circuit after three different jobs failed by the node's fault, and closes it with a success", () => {
+  it('opens the circuit after node failures in three jobs, and closes it on success', () => {
     const failing = ['j1', 'j1', 'j2', 'j3'].reduce(
       (reputation, job) => withNodeFailure(reputation, job, 1000),
       newWorkerReputation('g')

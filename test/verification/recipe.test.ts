@@ -20,6 +20,6 @@ it.each<[string, object]>([
   ['an engine in the place of its app', withManifest({ type: 'assembler' })],
   ['the same as an earlier app', { earlier: [{ ...withManifest({ type: 'assembler' }), params: {} }] }],
   ['a time that is no number', { config: { taskTimeout: 'long' } }]
-])('reads no recipe with %s', (_, change) => {
+])('rejects a recipe with %s', (_, change) => {
   expect(() => read(change)).toThrow()
 })

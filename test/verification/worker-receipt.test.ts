@@ -10,7 +10,7 @@ import { namedSigner } from '../support/signer.ts'
 it.each([
   ['12D3KooWabc', 0],
   ['12D3KooWabc has signed for 9000 BYC in all, with receipt 7\n  coordinator 12D3KooWdef', 1]
-])('the receipt of a worker names a coordinator that paid nothing as %j: %i problems', (coordinator, problems) => {
+])('validates the id %j of a coordinator that paid nothing: %i problems', (coordinator, problems) => {
   const signer = namedSigner('worker')
   const statement = {
     worker: signer.self,
@@ -30,7 +30,7 @@ it.each([
   [9n, 1],
   [10n, 0],
   [11n, 0]
-])('the receipt of a worker lists a result for 10 units, for which %i were signed: %i problems', (units, problems) => {
+])('checks a 10-unit result against %i signed units: %i problems', (units, problems) => {
   const [worker, coordinator, hash] = ['worker', 'coordinator', NO_RECEIPT_HASH]
   const signer = namedSigner(worker)
   const id = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 1 }

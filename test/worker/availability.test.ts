@@ -21,7 +21,7 @@ const HARDWARE = {
 }
 const MONDAY_NOON = Date.parse('2026-03-02T12:00:00Z')
 
-describe('a machine that changes', () => {
+describe("a worker's offer", () => {
   let state: WorkerState
   beforeEach(() => {
     state = freshWorker(
@@ -56,12 +56,12 @@ describe('a machine that changes', () => {
   }
   const sees = (machine: Partial<Machine>): readonly Offer[] => offersAfter({ kind: 'machine', machine })
 
-  it('lends its network to apps of its owner, and to others only if the owner wants that', () => {
+  it('includes egress only for its own coordinator by default', () => {
     const own = { ...state, config: { ...state.config, own: new Set(['mine']) } }
     expect([lentMachine(own, 'mine').egress, lentMachine(own, 'c').egress]).toEqual([true, false])
   })
 
-  it('tells its coordinators once of what matters, and not of what does not', () => {
+  it('is resent only on significant changes', () => {
     expect(sees({ speed: 1200, bandwidth: 5_000_000 })).toMatchObject([{ speed: 1200, bandwidth: 5_000_000 }])
     expect(sees({ speed: 1200, bandwidth: 5_500_000 })).toEqual([])
     expect(sees({ bandwidth: 8_000_000 })).toMatchObject([{ bandwidth: 8_000_000 }])
@@ -71,7 +71,7 @@ describe('a machine that changes', () => {
     expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 100 } })).toMatchObject([{ diskMiB: 100 }])
   })
 
-  it('notices a disk that fills slowly', () => {
+  it('tracks a slowly filling disk', () => {
     const offers = Array.from({ length: 100 }, (_, i) =>
       sees({ hardware: { ...HARDWARE, diskFreeMiB: 10_000 - i * 50 } })
     ).flat()
@@ -80,20 +80,20 @@ describe('a machine that changes', () => {
     expect(offers.at(-1)?.diskMiB).toBeLessThan(5700)
   })
 
-  it('lends only what its cgroup still has, once', () => {
+  it('is updated once when the cgroup shrinks', () => {
     const [offer, ...more] = sees({ cores: 0.5, memoryMiB: 1024 })
     expect(more).toEqual([])
     expect(offer).toMatchObject({ cores: 0.5, memoryMiB: 1024 })
     expect(state.owner.allowance).toMatchObject({ cores: 0.5, memoryMiB: 1024 })
   })
 
-  it('says how slow tasks are where its owner lends a part of a core', () => {
+  it('scales speed down for a fractional core', () => {
     sees({ speed: 1200 })
     const news = { rules: rulesOf({ profile: 'always', inUse: { cpu: 10 }, idle: { cpu: 10 } }) }
     expect(offersAfter({ kind: 'owner', news })).toMatchObject([{ cores: 0.4, slotsTotal: 1, speed: 480 }])
   })
 
-  it('works again when its owner takes a drain back, and not when it is about to end', () => {
+  it('resumes after a cancelled drain, but not during shutdown', () => {
     expect(offersAfter({ kind: 'drain' })).toEqual([])
     expect(sees({ speed: 7 })).toMatchObject([{ slotsTotal: 0, suspended: { code: 'DRAINING' } }])
     const resumed = offersAfter({ kind: 'owner', news: { command: null } })
@@ -104,14 +104,14 @@ describe('a machine that changes', () => {
     expect(sees({ speed: 8 })).toMatchObject([{ slotsTotal: 0, suspended: { code: 'DRAINING' } }])
   })
 
-  it('offers only GPUs that apps can be given, and none when their driver is gone', () => {
+  it('lists only usable GPUs', () => {
     expect(sees({ speed: 1 })).toMatchObject([{ gpus: [GPU.model] }])
     expect(sees({ hardware: { ...HARDWARE, gpus: [] }, numericClass: 'x64 other' })).toMatchObject([
       { gpus: [], numericClass: 'x64 other' }
     ])
   })
 
-  it('lends no more of the disk than its owner gives', () => {
+  it("respects the owner's disk quota", () => {
     offersAfter({
       kind: 'owner',
       news: { rules: rulesOf({ profile: 'always', diskGib: 2 }), seen: { ...state.owner.seen, diskBytes: 1024 ** 3 } }
@@ -120,14 +120,14 @@ describe('a machine that changes', () => {
     expect(sees({ hardware: { ...HARDWARE, diskFreeMiB: 500 } })).toMatchObject([{ diskMiB: 500 }])
   })
 
-  it("says how long it stays, by its owner's schedule", () => {
+  it("includes the time left in the owner's schedule", () => {
     expect(sees({ speed: 3 })).toMatchObject([{ freeFor: 0 }])
     const offers = offersAfter({
       kind: 'owner',
       news: { rules: rulesOf({ profile: 'always', schedule: { timeZone: 'UTC', hours: { monday: ['08:00-14:30'] } } }) }
     })
     expect(offers.at(-1)).toMatchObject({ freeFor: 2.5 * 3_600_000 })
-    // said at once, although nothing else has changed
+    // Sent immediately, although nothing else changed.
     expect(
       offersAfter({
         kind: 'owner',

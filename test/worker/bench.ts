@@ -29,15 +29,15 @@ interface LeaseTerms {
   readonly inputHash?: Uint8Array<ArrayBuffer>
 }
 
-/** The production core of a worker, moved by hand. It has bid one unit for a millisecond of work on the job. */
+/** The real worker core, driven turn by turn. It bids one unit per millisecond of work. */
 export class Bench {
   state: WorkerState = fresh()
   now = 1_000_000
   sent: Message[] = []
-  /** the coordinator it hears */
+  /** The coordinator that messages come from. */
   peer = 'c'
   disconnected: string[] = []
-  /** what its database would have */
+  /** Simulated database contents. */
   readonly stored = new Map<string, string>()
 
   turn(...events: WorkerEvent[]): readonly Message[] {
@@ -57,7 +57,7 @@ export class Bench {
     return this.turn({ kind: 'message', peer: this.peer, message })
   }
 
-  /** @param network host network of the coordinator, where it is a stranger */
+  /** @param network the coordinator's host network, if it is untrusted */
   meet(receiptSeq = 0, receiptHash = '', network?: string): readonly Message[] {
     this.turn({ kind: 'peer-up', peer: this.peer, role: 'coordinator', ...(network === undefined ? {} : { network }) })
     const said = this.say({
@@ -72,7 +72,7 @@ export class Bench {
     return said
   }
 
-  /** The worker has bid this for a job. */
+  /** Overrides the worker's recorded bid for a job. */
   bid(price: bigint, workMs: number, jobId = JOB): void {
     const bids = this.state.coordinators.get(this.peer)?.bids
     const bid = bids?.get(jobId)
@@ -80,8 +80,8 @@ export class Bench {
   }
 
   /**
-   * What the worker answers to a lease.
-   * @param mostMs default: one millisecond, for which it has bid the price
+   * Sends a lease and returns the worker's response.
+   * @param mostMs defaults to 1 ms, with the bid adjusted to match the price
    */
   lease(
     chunk: number,
@@ -122,7 +122,7 @@ export class Bench {
     })
   }
 
-  /** Asks to see the result that the worker has just committed to. */
+  /** Requests the reveal of the result just committed. */
   see(chunk: number): readonly Message[] {
     const commitment = this.sent.find(({ commit }) => commit !== undefined)?.commit?.commitment
     return this.say({
@@ -156,7 +156,7 @@ function fresh(): WorkerState {
   )
 }
 
-/** A job of one millisecond. */
+/** Announces a job with 1 ms of work. */
 export function announceOf(jobId: string, round = 1, minDiskMiB = 0): Announce {
   return {
     jobId,

@@ -3,7 +3,7 @@ import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
-describe('a worker works on the terms of its bid, and on no others', () => {
+describe('a worker enforcing its bid', () => {
   let bench: Bench
   beforeEach(() => {
     bench = new Bench()
@@ -12,43 +12,43 @@ describe('a worker works on the terms of its bid, and on no others', () => {
 
   const refusal = (...lease: Parameters<Bench['lease']>) => bench.lease(...lease)?.decline?.reason?.code
 
-  it('takes a lease as it bid, and none for nothing, for less, or for a longer time', () => {
+  it('declines a lease that pays less or runs longer than bid', () => {
     expect(refusal(0, 0n)).toBe('NOT_AS_BID')
     expect(refusal(1, 10n, 1, { mostMs: 11 })).toBe('NOT_AS_BID')
     expect(refusal(2, 10n, 1, { mostMs: 10 })).toBeUndefined()
   })
 
-  it('takes none for many times as much: to pay that for a moment would earn trust and credit for days', () => {
+  it('declines a grossly overpriced lease, which would buy trust and credit', () => {
     expect(refusal(0, 100n * UNITS_PER_BYC, 1, { mostMs: 1 })).toBe('NOT_AS_BID')
     bench.bid(UNITS_PER_BYC, 3_600_000)
     expect(refusal(1, UNITS_PER_BYC, 1, { mostMs: 1 })).toBe('NOT_AS_BID')
     expect(refusal(2, UNITS_PER_BYC, 1, { mostMs: 3_600_000 })).toBeUndefined()
   })
 
-  it('takes none for many times as much either where the job was announced to take no time', () => {
+  it('declines an overpriced lease for a job announced with zero work', () => {
     bench.say({ announce: { ...announceOf(JOB, 2), workMs: 0 } })
     expect(refusal(0, 100n * UNITS_PER_BYC, 1, { mostMs: 1 })).toBe('NOT_AS_BID')
   })
 
-  it('takes none without an auction, long after it, or after a restart', () => {
+  it('declines a lease if the bid is missing, expired or lost in a restart', () => {
     expect(refusal(0, 1n, 1, { jobId: 'j-bbbbbbbbbbbbbbbb' })).toBe('BUSY')
     bench.now += 120_001
     expect(refusal(1, 1n)).toBe('BUSY')
     bench.say({ announce: announceOf(JOB, 2) })
     expect(refusal(2, 1n)).toBeUndefined()
-    // the connection ends with the process, and the bids with both
+    // A restart drops the connection and its bids.
     bench.turn({ kind: 'peer-down', peer: 'c' }, { kind: 'peer-up', peer: 'c', role: 'coordinator' })
     const view = bench.state.coordinators.get('c')
     if (view !== undefined) view.admitted = true
     expect(refusal(3, 1n)).toBe('BUSY')
   })
 
-  it('asks the rules of its owner again', () => {
+  it("rechecks the owner's rules on each lease", () => {
     bench.state.owner.rules = rulesOf({ apps: { deny: ['*'] } })
     expect(refusal(0, 1n)).toBe('OWNER_DENIES')
   })
 
-  it.each(['apps', 'coordinators'])('gives back the leases that wait when its owner denies their %s', list => {
+  it.each(['apps', 'coordinators'])('releases queued leases when the owner denies their %s', list => {
     for (let chunk = 0; chunk < 40; chunk++) bench.lease(chunk, 1n)
     const waits = (): boolean => [...bench.state.attempts.values()].some(({ state }) => state === 'QUEUED')
     if (list === 'coordinators') bench.turn({ kind: 'peer-down', peer: bench.peer })
@@ -60,7 +60,7 @@ describe('a worker works on the terms of its bid, and on no others', () => {
   it.each([
     ['computes', 1],
     ['runs, whatever is known of the processor,', 0]
-  ])('counts the time in which it %s beyond what is paid as lost', (_, load) => {
+  ])('counts unpaid time in which it %s as a loss', (_, load) => {
     bench.lease(0, 1000n, 1, { mostMs: 1000 })
     bench.finish(0, 1000)
     expect(bench.account?.lost).toBe('0')
@@ -72,7 +72,7 @@ describe('a worker works on the terms of its bid, and on no others', () => {
   })
 })
 
-it('a worker whose containers could harm it bids for none of a stranger or member, and takes back its earlier bid', () => {
+it('a worker with weak container isolation declines untrusted and member containers, even after bidding', () => {
   const bench = new Bench()
   const offered = { platforms: ['docker', 'wasm'], runtimes: [], egress: false }
   bench.turn({ kind: 'offered', offered })

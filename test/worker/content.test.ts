@@ -30,7 +30,7 @@ const HARDWARE = {
   gpus: []
 }
 
-/** The production core and performer over real stores, driven turn by turn. */
+/** The real core and effect runner over real stores, driven turn by turn. */
 class Worker {
   readonly stores: TwoStores
   readonly state: WorkerState = freshWorker(
@@ -109,7 +109,7 @@ class Worker {
     return message({ receipt: receiptToWire(issued) })
   }
 
-  /** Waits for a finished task and takes it in, with what else happened. */
+  /** Waits for a task to finish and handles it in one turn with `events`. */
   async taskDone(...events: WorkerEvent[]): Promise<void> {
     if (this.#posted.length === 0)
       await new Promise<void>(resolve => {
@@ -149,7 +149,7 @@ const claim = incarnationToWire(signIncarnation(1, '0'.repeat(32), namedSigner(P
 const agreed = message({ resumeReply: { drop: [], claim, receiptSeq: 0, receiptHash: new Uint8Array() } })
 const recalled = ({ id }: LeasedTask): WorkerEvent => message({ recall: { attempt: id, reason: undefined } })
 
-describe('what a worker forgets', () => {
+describe('worker content cleanup', () => {
   let stores: TwoStores
   let worker: Worker
   beforeEach(async () => {
@@ -164,7 +164,7 @@ describe('what a worker forgets', () => {
     await stores.close()
   })
 
-  /** Resolves once every deletion that was begun has ended. */
+  /** Waits for deletions in progress. */
   async function settled(...hashes: string[]): Promise<void> {
     for (const sha256 of hashes) {
       await stores.holds.lock('test', sha256)
@@ -172,7 +172,7 @@ describe('what a worker forgets', () => {
     }
   }
 
-  it('is not an input that a lease of the same turn needs', async () => {
+  it('keeps an input needed by a lease in the same turn', async () => {
     const spec = await stores.spec()
     const [first, second] = [await stores.attempt(0, spec, 'same'), await stores.attempt(1, spec, 'same')]
     await worker.turn(leaseOf(first))
@@ -186,7 +186,7 @@ describe('what a worker forgets', () => {
     expect(await stores.here.has(second.input.sha256)).toBe(false)
   })
 
-  it('is not a result that another task has just made, though the core does not know of it yet', async () => {
+  it('keeps a result that another task has produced but not yet reported', async () => {
     const spec = await stores.spec()
     const [first, second] = [await stores.attempt(0, spec), await stores.attempt(1, spec)]
     await worker.turn(leaseOf(first))
@@ -222,7 +222,7 @@ describe('what a worker forgets', () => {
     expect(await stores.here.has(result)).toBe(false)
   })
 
-  it.each(['spec', 'input'])('is a result whose hash another lease names as its empty %s', async field => {
+  it.each(['spec', 'input'])('deletes a result whose hash another lease claims as its empty %s', async field => {
     const first = await stores.attempt(0, await stores.spec())
     await worker.turn(leaseOf(first))
     await worker.taskDone()
@@ -234,7 +234,7 @@ describe('what a worker forgets', () => {
     await worker.taskDone()
   })
 
-  it.each(['waits', 'is being fetched'])('is content that a lease names with a false size, which %s', async how => {
+  it.each(['waits', 'is being fetched'])('deletes content claimed with a false size by a lease that %s', async how => {
     const first = await stores.attempt(0, await stores.spec())
     await worker.turn(leaseOf(first))
     await worker.taskDone()
@@ -254,7 +254,7 @@ describe('what a worker forgets', () => {
     expect(await stores.here.has(done.sha256)).toBe(false)
   })
 
-  it('is not the input of a lease that waits', async () => {
+  it('keeps the input of a queued lease', async () => {
     const first = await stores.attempt(0, await stores.spec())
     await worker.turn(leaseOf(first))
     await worker.taskDone()
@@ -265,7 +265,7 @@ describe('what a worker forgets', () => {
     expect(await stores.here.has(first.input.sha256)).toBe(true)
   })
 
-  it('is what came inside leases that it does not take', async () => {
+  it('deletes the inline content of declined leases', async () => {
     const [offered, unknown] = [await stores.attempt(0, await stores.spec()), 'j-bbbbbbbbbbbbbbbb']
     const posted: Promise<void>[] = []
     const inbox = new LeaseInbox({
@@ -294,12 +294,12 @@ describe('what a worker forgets', () => {
     for (const sha256 of inputs) expect(await stores.here.has(sha256)).toBe(false)
   })
 
-  it('is also what comes inside a lease while it is being deleted', async () => {
+  it('deletes inline content that arrives during its own deletion', async () => {
     const { here, holds, given } = stores
     const inline = new Uint8Array(randomBytes(1000))
     const { sha256 } = await here.put(inline)
     const { message } = leaseOf(await stores.attempt(0, await stores.spec())) as { message: Message }
-    // a deletion has several steps, and the content is gone after the first
+    // Deletion takes several steps; the content is gone after the first.
     const deletion = holds.delete(sha256, async () => {
       await here.delete(sha256)
       await new Promise(resolve => setTimeout(resolve, 200))
@@ -317,7 +317,7 @@ describe('what a worker forgets', () => {
     expect(await here.has(sha256)).toBe(false)
   })
 
-  it('is everything a recalled task had fetched or made, once it has ended', async () => {
+  it("deletes a recalled task's inputs and outputs once it exits", async () => {
     const attempt = await stores.attempt(0, await stores.spec())
     let made: () => void = () => undefined
     const isMade = new Promise<void>(resolve => {
@@ -345,12 +345,12 @@ describe('what a worker forgets', () => {
   })
 })
 
-describe('tasks that a sandbox has in advance', () => {
+describe('tasks queued in a sandbox', () => {
   const rules = (more = {}) => rulesOf({ profile: 'always', idle: { memory: 100 }, ...more })
   const denied: WorkerEvent = { kind: 'owner', news: { rules: rules({ coordinators: { deny: [PEER] } }) } }
   const seen = { ...NOTHING_SEEN, diskBytes: 2 ** 40 }
 
-  /** A worker whose sandbox has two slots, and apps that end only when they have to. */
+  /** A worker with two sandbox slots and apps that run until aborted. */
   async function busyWorker(): Promise<Worker> {
     const stores = await TwoStores.open()
     onTestFinished(async () => await stores.close())
@@ -368,7 +368,7 @@ describe('tasks that a sandbox has in advance', () => {
     ['the disk space is used up', { kind: 'owner', news: { rules: rules(), seen } }],
     ['the worker is to finish', { kind: 'owner', news: { rules: rules(), command: { kind: 'finish' } } }],
     ['the worker is to drain', { kind: 'drain' }]
-  ])('are given back when %s, and those that run go on', async (_, event) => {
+  ])('are released when %s, while running ones continue', async (_, event) => {
     const worker = await busyWorker()
     const { stores, state } = worker
     for (const chunk of [0, 1, 2, 3]) {
@@ -380,7 +380,7 @@ describe('tasks that a sandbox has in advance', () => {
     expect([...state.attempts.values()].map(({ id }) => id.chunk)).toEqual([0, 1])
   })
 
-  it('are given back when their app is denied and the bid for it is gone', async () => {
+  it('are released when their app is denied after the bid is gone', async () => {
     const worker = await busyWorker()
     const { stores, state } = worker
     for (const chunk of [0, 1, 2]) {
@@ -395,7 +395,7 @@ describe('tasks that a sandbox has in advance', () => {
     expect(state.attempts.size).toBe(2)
   })
 
-  it('do not begin for a coordinator that has kept their input back until it was denied', async () => {
+  it('do not start if their coordinator is denied during the input fetch', async () => {
     const worker = await busyWorker()
     const { stores } = worker
     const task = await stores.attempt(0, await stores.spec())

@@ -5,7 +5,7 @@ import { announceOf, Bench, JOB } from './bench.ts'
 
 const TTL_MS = 10_000
 
-/** A worker with a result that its coordinator knows of. */
+/** A worker with an acknowledged commitment. */
 function knownResult() {
   const bench = new Bench()
   bench.meet()
@@ -16,7 +16,7 @@ function knownResult() {
   return { bench, attempt }
 }
 
-/** Late deeds that count after the coordinator says, at `recalledAtMs`, that a lease has expired. */
+/** The coordinator's `late` score after it expires a lease `recalledAtMs` after the last acknowledged heartbeat. */
 function lateAfter(recalledAtMs: number): number {
   const { bench, attempt } = knownResult()
   const startMs = bench.now
@@ -33,16 +33,16 @@ function lateAfter(recalledAtMs: number): number {
   return recordOf(bench.state, 'c').reputation.late
 }
 
-describe('a coordinator that says a lease has expired', () => {
-  it('is excused once the heartbeat that it answered is older than a lease, although later ones were sent', () => {
+describe('a coordinator that expires a lease', () => {
+  it('is excused once the last acknowledged heartbeat is older than the TTL', () => {
     expect(lateAfter(TTL_MS + 1)).toBe(EXCUSED)
   })
 
-  it('is blamed while its own answer says that the lease holds', () => {
+  it('is blamed within the TTL that it acknowledged', () => {
     expect(lateAfter(TTL_MS - 1)).toBe(0.5)
   })
 
-  it('is excused when the lease came after the heartbeat that it answered', () => {
+  it('is excused if the lease is newer than the acknowledged heartbeat', () => {
     const bench = new Bench()
     bench.meet()
     const sentAtMs = bench.now
@@ -57,7 +57,7 @@ describe('a coordinator that says a lease has expired', () => {
   })
 })
 
-describe('a coordinator that takes a result back because others decided the chunk', () => {
+describe('a coordinator that recalls a superseded result', () => {
   const superseded = (showAtOnce: boolean): number => {
     const bench = new Bench()
     bench.meet()
@@ -69,17 +69,17 @@ describe('a coordinator that takes a result back because others decided the chun
     return recordOf(bench.state, 'c').reputation.late
   }
 
-  it('is excused when the result was shown without being asked for, because it may not have come', () => {
+  it('is excused if the reveal was unsolicited and may have been lost', () => {
     expect(superseded(true)).toBe(EXCUSED)
   })
 
-  it('is blamed when it knew of the result', () => {
+  it('is blamed if it acknowledged the commitment', () => {
     expect(superseded(false)).toBe(0.5)
   })
 })
 
-describe('a coordinator whose user ends one job after the other', () => {
-  it('is not taken for unfair: that would end the work of all its other users', () => {
+describe('a coordinator whose user cancels many jobs', () => {
+  it('is not marked unfair, which would block its other users', () => {
     const bench = new Bench()
     bench.meet()
     for (let job = 0; job < 20; job++) {
@@ -95,8 +95,8 @@ describe('a coordinator whose user ends one job after the other', () => {
   })
 })
 
-describe('a coordinator that does not know an accepted result any more', () => {
-  it('is blamed only when no receipt comes, because one may have been lost', () => {
+describe('a coordinator that forgets an accepted result', () => {
+  it('is blamed only after a grace period for the receipt', () => {
     const { bench, attempt } = knownResult()
     bench.say({ verdict: { attempt, accepted: true, amount: 1n } })
     const recall = { attempt, reason: { code: 'STALE_EPOCH', text: '' } }

@@ -15,7 +15,7 @@ import { SLOW } from '../support/full.ts'
 const PAYER = namedSigner('c')
 const HEAD = { seq: 1, hash: '0'.repeat(64) }
 
-describe('the credit a worker gives', () => {
+describe('worker credit', () => {
   let bench: Bench
   beforeEach(() => {
     bench = new Bench()
@@ -24,7 +24,7 @@ describe('the credit a worker gives', () => {
 
   const tenth = UNITS_PER_BYC / 10n
 
-  it('is asked back at half, and refused beyond the limit with the figures', () => {
+  it('triggers a settlement request at half the limit and declines beyond it', () => {
     for (let chunk = 0; chunk < 5; chunk++) {
       expect(bench.lease(chunk, tenth)).toHaveProperty('leaseAck')
       bench.finish(chunk)
@@ -34,7 +34,7 @@ describe('the credit a worker gives', () => {
       bench.turn({ kind: 'tick' }).filter(message => message.settleRequest !== undefined),
       'not every moment'
     ).toEqual([])
-    // all but the first wait behind it, and are acknowledged with what is said next
+    // All but the first are queued, and their acks are piggybacked on the next message.
     for (let chunk = 5; chunk < 10; chunk++) expect(bench.lease(chunk, tenth)?.decline).toBeUndefined()
     expect([...bench.state.attempts.values()].filter(attempt => !isFinished(attempt))).toHaveLength(5)
     expect(bench.lease(10, tenth)?.decline?.reason).toMatchObject({
@@ -46,7 +46,7 @@ describe('the credit a worker gives', () => {
     })
   })
 
-  it('ends the connection at five quarters, takes receipts meanwhile, and works again once paid', () => {
+  it('causes a disconnect at 1.25 times the limit, and is restored by payment', () => {
     for (let chunk = 0; chunk < 10; chunk++) {
       bench.lease(chunk, tenth)
       bench.finish(chunk)
@@ -99,7 +99,7 @@ describe('the credit a worker gives', () => {
     expect(bench.account).toMatchObject({ receipted: '99', limit: '1' })
   })
 
-  it('shrinks when a receipt in place of a verdict pays next to nothing for a result', () => {
+  it('shrinks when a receipt underpays a result that had no verdict', () => {
     bench.lease(0, UNITS_PER_BYC)
     bench.finish(0)
     const hold = { holdId: holdIdOf({ jobId: JOB, chunk: 0, epoch: 1 }), amount: tenth / 10n }
@@ -109,14 +109,14 @@ describe('the credit a worker gives', () => {
     expect(bench.account).toMatchObject({ lost: '0.99', receipted: '0.01' })
   })
 
-  describe('lasts for one extra run', () => {
+  describe('one extra run beyond the limit', () => {
     const extraPrice = (): bigint | undefined => bench.say({ announce: announceOf(JOB) }).at(-1)?.noBid?.extraPrice
     beforeEach(() => {
       bench.lease(0, UNITS_PER_BYC)
       bench.finish(0)
     })
 
-    it('which is no reason to hang up, and for no second one', () => {
+    it('causes no disconnect, but a second is declined', () => {
       expect(extraPrice()).toBeDefined()
       expect(bench.lease(1, UNITS_PER_BYC)?.decline).toBeUndefined()
       bench.finish(1)
@@ -125,7 +125,7 @@ describe('the credit a worker gives', () => {
       expect(extraPrice()).toBeUndefined()
     })
 
-    it('also where the first was accepted in a sum', () => {
+    it('still counts once accepted for aggregate payment', () => {
       expect(extraPrice()).toBeDefined()
       bench.lease(1, UNITS_PER_BYC)
       bench.finish(1)
@@ -135,7 +135,7 @@ describe('the credit a worker gives', () => {
     })
   })
 
-  it('is not had again with another key on the same host', () => {
+  it('is not reset by a new key on the same host (Sybil attack)', () => {
     const met = (key: string, network: string): Message | undefined => {
       bench.peer = key
       bench.meet(0, '', network)
@@ -153,7 +153,7 @@ describe('the credit a worker gives', () => {
     expect(met('c4', '8.8.8.8')).toHaveProperty('bid')
   })
 
-  it('is not had again by one that leaves while its task runs for longer than it pays', () => {
+  it('is not reset by disconnecting while a task overruns its pay', () => {
     const met = (key: string): Message | undefined => {
       bench.peer = key
       bench.meet(0, '', '8.8.8.8')
@@ -166,7 +166,7 @@ describe('the credit a worker gives', () => {
     expect(met('c2')?.noBid?.reason?.code).toBe('CREDIT_LIMIT')
   })
 
-  it('is not had again with another key by a host that rejects what it has seen', () => {
+  it('is not reset by new keys of a host that rejects revealed results', () => {
     for (let key = 0; key < 5; key++) {
       bench.peer = `c${key}`
       bench.meet(0, '', '8.8.8.8')
@@ -179,7 +179,7 @@ describe('the credit a worker gives', () => {
     }
   })
 
-  it('is not used up for all others by one host, which accepts results in sums and comes with another key', () => {
+  it('cannot be exhausted by one host that defers payment and rotates keys', () => {
     const met = (key: string, network: string): Message | undefined => {
       bench.peer = key
       bench.meet(0, '', network)
@@ -199,7 +199,7 @@ describe('the credit a worker gives', () => {
     expect(met('later', '8.8.8.8')).toHaveProperty('bid')
   })
 
-  it('is bounded for all new coordinators together, whatever number of keys they have', () => {
+  it('is capped across all new coordinators', () => {
     const declined: (string | undefined)[] = []
     for (let key = 0; key < 20; key++) {
       bench.peer = `c${key}`
@@ -210,7 +210,7 @@ describe('the credit a worker gives', () => {
     expect(declined.filter(code => code === undefined)).toHaveLength(8)
   })
 
-  it('is not used up for all other hosts by a few that never pay', () => {
+  it('cannot be exhausted by a few hosts that never pay', () => {
     const owing = (peer: string, network: string): Message | undefined => {
       bench.peer = peer
       bench.meet(0, '', network)
@@ -224,7 +224,7 @@ describe('the credit a worker gives', () => {
     expect(bench.lease(1, tenth)?.decline?.reason?.code).toBe('CREDIT_LIMIT')
   })
 
-  it('is had by keys that come through one relay as by a few hosts', () => {
+  it('treats keys behind one relay as a few hosts', () => {
     const answers: boolean[] = []
     for (let key = 0; key < 8; key++) {
       bench.peer = `c${key}`
@@ -236,7 +236,7 @@ describe('the credit a worker gives', () => {
     expect(answers).toEqual([true, true, true, true, false, false, false, false])
   })
 
-  it("is not used up for the owner's own coordinator by strangers", () => {
+  it('of the own coordinator is unaffected by untrusted ones', () => {
     bench.state = { ...bench.state, config: { ...bench.state.config, own: new Set(['own']) } }
     for (let host = 0; host < 8; host++) {
       bench.peer = `c${host}`
@@ -249,7 +249,7 @@ describe('the credit a worker gives', () => {
     expect(bench.sent.at(-1)).toHaveProperty('bid')
   })
 
-  it('comes back after a day to a coordinator whose user had a task run for longer than it pays', () => {
+  it('recovers a day after a task overruns its pay', () => {
     const answer = (): Message | undefined => bench.say({ announce: announceOf(JOB) }).at(-1)
     for (const _ of ['once', 'and again']) {
       expect(answer()).toHaveProperty('bid')
@@ -260,7 +260,7 @@ describe('the credit a worker gives', () => {
       expect(answer()?.noBid?.reason?.code).toBe('CREDIT_LIMIT')
       bench.now += KEEP_RESULT_MS
     }
-    // a little more work for nothing does not bring back what was forgiven
+    // A small new loss does not revive forgiven ones.
     expect(answer()).toHaveProperty('bid')
     bench.lease(1, tenth)
     bench.finish(1)
@@ -269,7 +269,7 @@ describe('the credit a worker gives', () => {
     expect(bench.account).toMatchObject({ limit: '0.9' })
   })
 
-  it("does not bound how many long tasks run for the owner's own coordinator", () => {
+  it("does not limit the own coordinator's long tasks", () => {
     bench.state = { ...bench.state, config: { ...bench.state.config, own: new Set(['c']) } }
     const hours = { mostMs: 10 * 3600_000 }
     bench.bid(10n * UNITS_PER_BYC, hours.mostMs)
@@ -281,7 +281,7 @@ describe('the credit a worker gives', () => {
     expect(bench.disconnected).toEqual([])
   })
 
-  it("is not lost by the owner's own coordinator, whatever comes of its tasks", () => {
+  it('of the own coordinator is unaffected by unpaid results', () => {
     bench.state = { ...bench.state, config: { ...bench.state.config, own: new Set(['c']) } }
     for (const chunk of [0, 1]) {
       bench.lease(chunk, UNITS_PER_BYC, 1, { showAtOnce: true })
@@ -292,7 +292,7 @@ describe('the credit a worker gives', () => {
     expect(bench.say({ announce: announceOf(JOB) }).at(-1)).toHaveProperty('bid')
   })
 
-  it('is used up by results that a coordinator has seen and then revokes, however much it has paid before', () => {
+  it('is consumed by results revoked after their reveal, despite earlier payments', () => {
     bench.lease(0, UNITS_PER_BYC)
     bench.finish(0)
     const first = { jobId: JOB, chunk: 0, epoch: 1 }
@@ -313,7 +313,7 @@ describe('the credit a worker gives', () => {
     expect(declined).toEqual([undefined, undefined, undefined, 'CREDIT_LIMIT', 'CREDIT_LIMIT', 'CREDIT_LIMIT'])
   })
 
-  it('counts a finished result for a day, and then as lost', () => {
+  it('writes off an unpaid result after a day', () => {
     bench.lease(0, tenth)
     bench.finish(0)
     bench.say({
@@ -328,7 +328,7 @@ describe('the credit a worker gives', () => {
     expect(bench.account).toMatchObject({ exposure: '0', lost: '0.1' })
   })
 
-  it('is not lost by a coordinator that could not pay because this machine slept for days', () => {
+  it('writes nothing off for time that the worker was suspended', () => {
     const attempt = { jobId: JOB, chunk: 0, epoch: 1 }
     bench.lease(0, UNITS_PER_BYC)
     bench.finish(0)
@@ -340,8 +340,8 @@ describe('the credit a worker gives', () => {
   })
 })
 
-describe('what a worker remembers of coordinators', () => {
-  it('has an end where nothing ever came of them', () => {
+describe('coordinator records', () => {
+  it('are bounded for coordinators with no history', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -353,7 +353,7 @@ describe('what a worker remembers of coordinators', () => {
     expect([...bench.state.records.keys()]).toEqual(expect.arrayContaining(['c', 'c1099', 'd']))
   })
 
-  it.runIf(SLOW)('has an end where all they ever had done was a moment of work', () => {
+  it.runIf(SLOW)('are bounded for coordinators with negligible work', () => {
     const bench = new Bench()
     for (let key = 0; key < 1100; key++) {
       bench.peer = `c${key}`
@@ -369,7 +369,7 @@ describe('what a worker remembers of coordinators', () => {
     expect([...bench.stored.keys()].filter(key => key.includes('c0'))).toEqual([])
   })
 
-  it('has an end where their keys only signed receipts that contradict each other', () => {
+  it('are bounded for keys that only equivocate', () => {
     const bench = new Bench()
     const { receipt } = issueReceiptOf(1n)
     for (let key = 0; key < 40; key++) {
@@ -388,7 +388,7 @@ describe('what a worker remembers of coordinators', () => {
 })
 
 describe('a worker that lost its records', () => {
-  it('goes on from the receipt it had countersigned, and acknowledges it again', () => {
+  it('recovers from a receipt it countersigned, and acknowledges it again', () => {
     const bench = new Bench()
     const receipt = signReceipt({ ...issueReceiptOf(7n).receipt, seq: 5 }, PAYER)
     const countersignature = signAck(receipt.hash, namedSigner('w'))

@@ -15,7 +15,7 @@ import { announceOf } from './bench.ts'
 const C = 'coordinator'
 const HASH = new Uint8Array(32).fill(7)
 
-/** A worker of one slot that its coordinator has agreed with. */
+/** A one-slot worker with an admitted coordinator. */
 class Worker {
   readonly state = freshWorker(
     namedSigner('w1'),
@@ -82,7 +82,7 @@ class Worker {
     })
   }
 
-  /** Ends a task; returns what is said and the commitment. */
+  /** Finishes a task. Returns the kinds of the sent messages, and the commitment. */
   done(chunk: number): { readonly said: readonly string[]; readonly commitment: Uint8Array } {
     const sends = this.turn({
       kind: 'task-done',
@@ -126,8 +126,8 @@ function kinds(messages: readonly Message[]): string[] {
   return messages.map(message => Object.keys(message)[0] ?? '')
 }
 
-describe('what a worker says that can wait', () => {
-  it('rides with its next commit while more leases are here than run', () => {
+describe('deferred messages', () => {
+  it('are piggybacked on the next commit while leases are queued', () => {
     const worker = new Worker()
     expect(kinds(worker.lease(0))).toEqual(['leaseAck'])
     expect(worker.lease(1)).toEqual([])
@@ -138,7 +138,7 @@ describe('what a worker says that can wait', () => {
     expect(worker.done(1).said).toEqual(['leaseAck', 'reveal', 'commit'])
   })
 
-  it('leaves at a tick when no commit comes', () => {
+  it('are flushed on a tick if no commit follows', () => {
     const worker = new Worker()
     worker.lease(0)
     worker.lease(1)
@@ -150,7 +150,7 @@ describe('what a worker says that can wait', () => {
     expect(worker.turn({ kind: 'tick' })).toEqual([])
   })
 
-  it('leaves at once when no lease waits here: the end of a job, and a first result, are not held up', () => {
+  it('are sent immediately when no lease is queued', () => {
     const worker = new Worker()
     worker.lease(0)
     worker.lease(1)
@@ -160,7 +160,7 @@ describe('what a worker says that can wait', () => {
     expect(kinds(worker.asked(1, last))).toEqual(['reveal'])
   })
 
-  it('is not said to a coordinator that came back anew: it asks for what it needs', () => {
+  it('are dropped on reconnect', () => {
     const worker = new Worker()
     worker.lease(0)
     worker.lease(1)
@@ -173,7 +173,7 @@ describe('what a worker says that can wait', () => {
 })
 
 describe('a worker', () => {
-  it('is quiet but while it works, waits for a verdict, or shuts down', () => {
+  it('is quiet unless working, awaiting a verdict, connecting or draining', () => {
     const worker = new Worker()
     expect(isQuiet(worker.state)).toBe(true)
     worker.lease(0)

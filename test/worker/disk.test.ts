@@ -5,8 +5,8 @@ import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
-describe('the disk a worker lends', () => {
-  it('is not promised twice: a lease waits for another auction when others need the room for their input', () => {
+describe("a worker's disk quota", () => {
+  it('is not overcommitted to lease inputs', () => {
     const bench = new Bench()
     bench.meet()
     const inputBytes = 4000 * 1024 ** 2
@@ -20,7 +20,7 @@ describe('the disk a worker lends', () => {
   })
 
   it.each([
-    ['is not filled by the inputs of results that a stranger never decides on', 1, 4],
+    ['is not filled by the inputs of results that an untrusted peer never decides on', 1, 4],
     ['counts an input once that many results are made of', 0, 20]
   ])('%s', (_, step, taken) => {
     const bench = new Bench()
@@ -33,13 +33,13 @@ describe('the disk a worker lends', () => {
   })
 
   it.each([
-    ['no large input for a lease of a stranger that waits', '8.8.8.8', 1024 ** 2, false],
+    ['no large input for a lease of an untrusted peer that waits', '8.8.8.8', 1024 ** 2, false],
     ['one that can have come inside of the lease', '8.8.8.8', LIMITS.inlineBytes, true],
     ["any for its owner's", undefined, 1024 ** 2, true]
   ])('keeps %s', (_, host, size, isKept) => {
     const bench = new Bench()
     bench.meet(0, '', host)
-    // the second has no room beside the first
+    // The second task does not fit beside the first.
     bench.say({ announce: announceOf(JOB, 2, 9000) })
     bench.lease(0, 1n)
     bench.lease(1, 1n, size, { inputHash: new Uint8Array(32).fill(0x11) })
@@ -49,7 +49,7 @@ describe('the disk a worker lends', () => {
     expect(needs()).toBe(true)
   })
 
-  it('is not filled many times over by the results of leases that came at once', () => {
+  it('bounds the results of a burst of leases', () => {
     const bench = new Bench()
     bench.meet(0, '', '8.8.8.8')
     for (let chunk = 0; chunk < 100; chunk++) expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
@@ -64,13 +64,13 @@ describe('the disk a worker lends', () => {
   })
 })
 
-describe.each(['wasm', 'docker'])('content for %s whose last byte does not come', platform => {
+describe.each(['wasm', 'docker'])('stalled downloads for %s', platform => {
   it.each([
     ['goes at once when the disk space is used up', 10, 0, ['own']],
     ['stays for the host that expects least when it is nearly used up', 9, 590_000, ['own', 'small']],
     ['goes after ten minutes then', 9, 600_000, ['own']],
     ['stays while there is room', 8, 600_000, ['own', 'large', 'small']]
-  ])('of strangers %s', (_, gib, afterMs, left) => {
+  ])('untrusted content %s', (_, gib, afterMs, left) => {
     const bench = new Bench()
     bench.state.offered = { ...bench.state.offered, platforms: [platform] }
     const usual = announceOf(JOB, 2)
@@ -93,8 +93,8 @@ describe.each(['wasm', 'docker'])('content for %s whose last byte does not come'
   })
 })
 
-describe('the disk for apps and what they make', () => {
-  it('is kept for those that run: others wait until they have ended', () => {
+describe('scratch space', () => {
+  it('is reserved for running tasks while others queue', () => {
     const bench = new Bench()
     bench.meet()
     const running = () => [...bench.state.attempts.values()].filter(({ state }) => state === 'RUNNING').length
@@ -105,7 +105,7 @@ describe('the disk for apps and what they make', () => {
     expect(running()).toBe(2)
   })
 
-  it('keeps none waiting that need less, of the same coordinator or of others', () => {
+  it('causes no head-of-line blocking of smaller tasks', () => {
     const bench = new Bench()
     const isRunning = (jobId: string): boolean =>
       [...bench.state.attempts.values()].some(({ id, state }) => id.jobId === jobId && state === 'RUNNING')

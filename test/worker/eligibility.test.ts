@@ -3,7 +3,7 @@ import { offeredBy } from '../../src/node/worker-offer.ts'
 import type { WorkerOptions } from '../../src/node/worker-options.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
-it('a stranger does not learn which programs a machine has, and gets no bid that keeps a list of them', () => {
+it('hides installed programs from an untrusted coordinator', () => {
   const bench = new Bench()
   const tools = { programs: new Set(['ssh']), pythonModules: new Set(['os']), installCommand: '' }
   bench.turn({ kind: 'machine', machine: { tools } })
@@ -15,7 +15,7 @@ it('a stranger does not learn which programs a machine has, and gets no bid that
   }
 })
 
-it("nor does a member of the owner's coordinator learn it", () => {
+it('hides installed programs from members of the own coordinator', () => {
   const bench = new Bench()
   bench.state = { ...bench.state, config: { ...bench.state.config, own: new Set([bench.peer]) } }
   const tools = { programs: new Set(['ssh']), pythonModules: new Set(['os']), installCommand: '' }

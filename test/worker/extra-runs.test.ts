@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { Bench, JOB } from './bench.ts'
 
-describe('a run beyond the credit', () => {
-  it('is not lent to each key of a host that accepts them in sums', () => {
+describe('the extra run beyond the credit limit', () => {
+  it('is not granted to each key of a host that defers payment (Sybil attack)', () => {
     const bench = new Bench()
     const keys = ['c1', 'c2', 'c3', 'c4']
     const meet = (key: string): void => {

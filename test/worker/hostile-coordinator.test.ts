@@ -32,7 +32,7 @@ function receiptOf(payer: string, seq: number, prevHash: string, covers: readonl
 }
 
 describe('a coordinator that leaves thousands of results undecided', () => {
-  it('has its worker not look at all of them for each message', () => {
+  it('causes no full scan per message', () => {
     const bench = new Bench()
     bench.meet()
     for (let chunk = 0; chunk < 10; chunk++) {
@@ -47,7 +47,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     expect([bids.filter(({ bid }) => bid !== undefined).length, looks.mock.calls.length]).toEqual([100, 0])
   })
 
-  it('is not told of all of them each time that it comes again or has not acknowledged them', () => {
+  it('gets a bounded number of resent commitments', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -62,7 +62,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     expect(commits(bench.turn({ kind: 'tick' }))).toBe(1000)
   })
 
-  it('has its worker not look through all of them for each file that it asks for, or that is let go', () => {
+  it('causes no full scan per file request or deletion', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -82,7 +82,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     expect([has('c'), attempts.need('e'.repeat(64))]).toEqual([false, false])
   })
 
-  it('has not all of them hashed for each receipt', () => {
+  it('causes no rehashing per receipt', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -93,7 +93,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     expect(ids).toHaveBeenCalledTimes(1)
   })
 
-  it('is counted as it is, however its leases and results came and went in one turn', () => {
+  it('is tallied correctly when leases come and go within a turn', () => {
     const bench = new Bench()
     bench.meet()
     const turn = new WorkerTurn(bench.state, bench.now)
@@ -119,7 +119,7 @@ describe('a coordinator that leaves thousands of results undecided', () => {
   })
 })
 
-describe('a coordinator that wants to fill the memory of a worker', () => {
+describe('a coordinator attempting memory exhaustion', () => {
   /** Receipts for work that was never done. */
   function payForNothing(bench: Bench, peer: string): void {
     bench.peer = peer
@@ -135,7 +135,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     bench.turn({ kind: 'peer-down', peer })
   }
 
-  it('is forgotten with its receipts for work that nobody did, where others did the same since', () => {
+  it('is evicted with its fabricated receipts', () => {
     const bench = new Bench()
     for (let i = 0; i < 24; i++) payForNothing(bench, `stranger-${i}`)
     expect(bench.state.records.size).toBeLessThan(20)
@@ -147,7 +147,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
   it.each([
     ['pay for a moment of real work too', [accounts.holdIdOf({ jobId: JOB, chunk: 0, epoch: 1 }), ...madeUp]],
     ['come beside a result that it leaves undecided', madeUp]
-  ])('is forgotten with such receipts also where they %s', (_, covers) => {
+  ])('is evicted even if its fabricated receipts %s', (_, covers) => {
     const bench = new Bench()
     for (let i = 0; i < 24; i++) {
       bench.peer = `stranger-${i}`
@@ -160,7 +160,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     expect(bench.state.records.size).toBeLessThan(20)
   })
 
-  it('is forgotten again when it comes back with such a receipt that the worker has countersigned', () => {
+  it('is evicted again after replaying a countersigned fabricated receipt', () => {
     const bench = new Bench()
     for (let i = 0; i < 24; i++) {
       bench.peer = `stranger-${i}`
@@ -172,7 +172,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     expect(bench.state.records.size).toBeLessThan(20)
   })
 
-  it('is forgotten with a long receipt that contradicts a short one for real work', () => {
+  it('is evicted when a large receipt contradicts a small genuine one', () => {
     const bench = new Bench()
     for (let i = 0; i < 24; i++) {
       bench.peer = `stranger-${i}`
@@ -187,7 +187,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     expect(bench.state.records.size).toBeLessThan(20)
   })
 
-  it('is not shown one result thousands of times', () => {
+  it('cannot amplify traffic by repeating reveal requests', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -208,7 +208,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     expect(shown.filter(({ reveal }) => reveal !== undefined)).toHaveLength(99)
   })
 
-  it('is not shown all files of a result again and again at once, but when it asks as usual', () => {
+  it('gets repeated large reveals only at the normal retry rate', () => {
     const bench = new Bench()
     bench.meet()
     bench.lease(0, 1n)
@@ -230,7 +230,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
     expect(shown()).toBe(1)
   })
 
-  it('cannot have a worker wait for the draws of ever other batches of the same results', () => {
+  it('cannot accumulate unbounded pending audit draws', () => {
     const { state, now } = new Bench()
     const turn = new WorkerTurn(state, now)
     const results = Array.from({ length: 1000 }, () => ({ lotHash: '' }) as WorkerAttempt)
@@ -241,7 +241,7 @@ describe('a coordinator that wants to fill the memory of a worker', () => {
   })
 })
 
-it('a coordinator cannot fetch a result whose hash its app told it, and take the task back before it is shown', () => {
+it('a coordinator cannot fetch a result by hash before the reveal', () => {
   const bench = new Bench()
   bench.meet()
   bench.lease(0, 1n)
@@ -251,7 +251,7 @@ it('a coordinator cannot fetch a result whose hash its app told it, and take the
   expect(bench.state.attempts.shownTo('c', 'e'.repeat(64))).toBe(true)
 })
 
-it('a stranger cannot keep the disk of a worker full with results that it never decides on', () => {
+it("bounds the disk used by an untrusted host's undecided results", () => {
   const bench = new Bench()
   const leaseAll = (from: number): number => {
     let taken = 0
@@ -273,7 +273,7 @@ it('a stranger cannot keep the disk of a worker full with results that it never 
   expect(leaseAll(0)).toBe(10)
 })
 
-it('a stranger cannot fill the memory of a worker with results of tasks that cost next to nothing', () => {
+it("bounds the number of an untrusted host's undecided results", () => {
   const bench = new Bench()
   bench.meet(0, '', '192.0.2.1')
   bench.lease(0, 1n)
@@ -288,7 +288,7 @@ it('a stranger cannot fill the memory of a worker with results of tasks that cos
   expect(bench.lease(0, 1n)?.decline).toBeUndefined()
 })
 
-it('a stranger cannot fill the memory of a worker with the names of empty files', () => {
+it("bounds the memory used by an untrusted host's file lists", () => {
   const bench = new Bench()
   const files = [{ path: 'd'.repeat(1000), size: 0, sha256: '' }]
   bench.meet(0, '', '192.0.2.1')
@@ -299,7 +299,7 @@ it('a stranger cannot fill the memory of a worker with the names of empty files'
   if (first === undefined || !isFinished(first[1])) expect.fail()
   const [key, result] = first
   expect(result.listBytes).toBeGreaterThan(1000)
-  // as much as half a million short names
+  // Equivalent to half a million short paths.
   bench.state.attempts.set(key, { ...result, listBytes: 64 * 1024 ** 2 })
   bench.finish(1, 1, 1, 0, files)
   expect(bench.sent[0]?.decline?.reason?.text).toMatch(/no memory is left for the list/)
@@ -311,7 +311,7 @@ it('a stranger cannot fill the memory of a worker with the names of empty files'
   expect(bench.sent[0]?.commit).toBeDefined()
 })
 
-describe('a stranger cannot keep others from a worker', () => {
+describe('an untrusted coordinator cannot starve others', () => {
   let bench: Bench
   beforeEach(() => {
     bench = new Bench()
@@ -348,7 +348,7 @@ describe('a stranger cannot keep others from a worker', () => {
   })
 })
 
-it('a coordinator that starts again and again is heard every few seconds, and in the end', () => {
+it("rate-limits a coordinator's restarts and eventually accepts the latest", () => {
   const bench = new Bench()
   bench.meet()
   const start = (incarnation: number): void => {
@@ -365,7 +365,7 @@ it('a coordinator that starts again and again is heard every few seconds, and in
   expect(heard()).toBe(100)
 })
 
-it('an image that one coordinator does not give is still had from others, also at its host', () => {
+it('scopes an image failure to the coordinator that caused it', () => {
   const bench = new Bench()
   const image = 'python:3.12'
   const announce = announceOf(JOB, 2)
@@ -397,7 +397,7 @@ it('an image that one coordinator does not give is still had from others, also a
   expect(bids()).toBe(true)
 })
 
-it('a coordinator cannot fill the disk of a worker with lines of its log', async () => {
+it('rate-limits log lines caused by a coordinator', async () => {
   const { state, now } = new Bench()
   const turn = new WorkerTurn(state, now)
   handleWorkerEvent(turn, { kind: 'peer-up', peer: 'c', role: 'coordinator' })

@@ -5,14 +5,14 @@ import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { namedSigner } from '../support/signer.ts'
 import { Bench, JOB } from './bench.ts'
 
-/** A stranger comes with a new key, and has so many tasks of a moment done: hundreds take a second. */
+/** Connects a new untrusted key with `accepted` trivial tasks on record. Hundreds cost an attacker only a second. */
 function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1n): void {
   bench.peer = peer
   bench.meet(0, '', '8.8.8.8')
   bench.state.earnings.set(peer, { amount, accepted, rejected: 0, ranMs: 3_600_000 })
 }
 
-/** Twenty keys for which nothing was done each leave a receipt for so many results. */
+/** Twenty Sybil keys each leave a receipt for `results` results that were never computed. */
 function comeWithNewKeys(bench: Bench, results: number): void {
   for (let key = 0; key < 20; key++) {
     meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
@@ -21,7 +21,7 @@ function comeWithNewKeys(bench: Bench, results: number): void {
   }
 }
 
-/** Sends the next receipt of the present coordinator, or another one of the last number. */
+/** Sends the current coordinator's next receipt, or with `isAgain` a conflicting one for the last sequence number. */
 function pay(bench: Bench, holds: number, { isAgain = false, units = 1n } = {}): void {
   const payer = bench.peer
   const { seq, hash, cumulative } = recordOf(bench.state, payer).channel
@@ -41,8 +41,8 @@ function pay(bench: Bench, holds: number, { isAgain = false, units = 1n } = {}):
 const leave = (bench: Bench) => bench.turn({ kind: 'peer-down', peer: bench.peer })
 const storedReceipts = ({ stored }: Bench): number => [...stored.keys()].filter(key => key.startsWith('receipt')).length
 
-describe('the receipts that a worker keeps', () => {
-  it('are the last 16 of a coordinator, and fewer where they are long', () => {
+describe('receipt retention', () => {
+  it('keeps the last 16 per coordinator, fewer if they are large', () => {
     const bench = new Bench()
     meetAfterTasks(bench, 'c', 100_000)
     const kept = () => recordOf(bench.state, 'c').channel.kept.map(({ receipt }) => receipt.seq)
@@ -54,7 +54,7 @@ describe('the receipts that a worker keeps', () => {
     expect([kept(), storedReceipts(bench)]).toEqual([[24], 1])
   })
 
-  it('are those of fewer new coordinators where they are long, and always of those that have paid', () => {
+  it('evicts new coordinators with large receipts, but never paying ones', () => {
     const bench = new Bench()
     meetAfterTasks(bench, 'paid', MAX_COVERS, UNITS_PER_BYC)
     pay(bench, MAX_COVERS, { units: UNITS_PER_BYC })
@@ -74,7 +74,7 @@ describe('the receipts that a worker keeps', () => {
     expect([...bench.state.records.keys()]).toEqual(expect.arrayContaining(['paid', 'stranger-69']))
   })
 
-  it('have few long proofs among them, whatever their coordinators have paid', () => {
+  it('bounds large equivocation proofs regardless of payments', () => {
     const bench = new Bench()
     for (let key = 0; key < 24; key++) {
       meetAfterTasks(bench, `stranger-${key}`, 100_000, UNITS_PER_BYC)
@@ -88,7 +88,7 @@ describe('the receipts that a worker keeps', () => {
     expect(recordOf(bench.state, 'stranger-0').proof).toBeDefined()
   })
 
-  it('are stored without the long proof against their coordinator being written again', () => {
+  it('stores a receipt without rewriting the equivocation proof', () => {
     const bench = new Bench()
     meetAfterTasks(bench, 'stranger', 0, 0n)
     pay(bench, MAX_COVERS)
@@ -102,7 +102,7 @@ describe('the receipts that a worker keeps', () => {
   it.each([
     ['covers results that there are not', false],
     ['contradicts another', true]
-  ])('stay when a coordinator that has paid signs one that %s, and comes with new keys', (_, isAgain) => {
+  ])('keeps a debt through a Sybil flood after a receipt that %s', (_, isAgain) => {
     const bench = new Bench()
     const units = 500n * UNITS_PER_BYC
     meetAfterTasks(bench, 'debtor', 50, units)
@@ -115,7 +115,7 @@ describe('the receipts that a worker keeps', () => {
     expect([...bench.stored.keys()].some(key => key.startsWith('receipt/debtor/'))).toBe(true)
   })
 
-  it('stay when one that has paid for less than an hour comes with new keys that have paid for nothing', () => {
+  it('keeps a debt below 1 BYC through a flood of keys that paid nothing', () => {
     const bench = new Bench()
     const units = UNITS_PER_BYC - 1n
     meetAfterTasks(bench, 'debtor', 1, units)
@@ -129,7 +129,7 @@ describe('the receipts that a worker keeps', () => {
   it.each([
     [1000, 17],
     [3_600_000, 20]
-  ])('that are made up stay for good only after an hour of work: 20 keys pay 1 BYC for %i ms, %i stay', (ms, kept) => {
+  ])('pins fabricated receipts only after an hour of work: 20 keys pay 1 BYC for %i ms, %i stay', (ms, kept) => {
     const bench = new Bench()
     for (let key = 0; key < 20; key++) {
       bench.peer = `stranger-${key}`

@@ -5,40 +5,43 @@ import { isFinished, type WorkerAttempt } from '../../src/worker/attempts.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
-it.each(['results', 'inputs'])('a stranger cannot keep the disk space that the owner gives with its %s', large => {
-  const GIB = 1024 ** 3
-  const bench = new Bench()
-  const results = (): readonly WorkerAttempt[] => [...bench.state.attempts.values()].filter(isFinished)
-  const measure = (): void => {
-    const diskBytes = (results().length * GIB) / 2
-    bench.turn({ kind: 'owner', news: { seen: { ...bench.state.owner.seen, diskBytes } } })
-  }
-  const leaseAtOnce = (peer: string, host: string, count: number): void => {
-    bench.peer = peer
-    bench.meet(0, '', host)
-    for (let chunk = 0; chunk < count; chunk++) {
-      const [inputBytes, inputHash] = [large === 'inputs' ? GIB / 2 : 1, new Uint8Array(32).fill(chunk + count)]
-      expect(bench.lease(chunk, 1n, inputBytes, { inputHash })?.decline).toBeUndefined()
-      if (large === 'inputs') bench.finish(chunk)
+it.each(['results', 'inputs'])(
+  'an untrusted coordinator cannot hold the disk quota indefinitely with its %s',
+  large => {
+    const GIB = 1024 ** 3
+    const bench = new Bench()
+    const results = (): readonly WorkerAttempt[] => [...bench.state.attempts.values()].filter(isFinished)
+    const measure = (): void => {
+      const diskBytes = (results().length * GIB) / 2
+      bench.turn({ kind: 'owner', news: { seen: { ...bench.state.owner.seen, diskBytes } } })
     }
-    if (large === 'results') for (let chunk = 0; chunk < count; chunk++) bench.finish(chunk, 1, 1, GIB / 2)
+    const leaseAtOnce = (peer: string, host: string, count: number): void => {
+      bench.peer = peer
+      bench.meet(0, '', host)
+      for (let chunk = 0; chunk < count; chunk++) {
+        const [inputBytes, inputHash] = [large === 'inputs' ? GIB / 2 : 1, new Uint8Array(32).fill(chunk + count)]
+        expect(bench.lease(chunk, 1n, inputBytes, { inputHash })?.decline).toBeUndefined()
+        if (large === 'inputs') bench.finish(chunk)
+      }
+      if (large === 'results') for (let chunk = 0; chunk < count; chunk++) bench.finish(chunk, 1, 1, GIB / 2)
+    }
+    bench.turn({ kind: 'owner', news: { rules: rulesOf({ profile: 'always', diskGib: 10 }) } })
+    leaseAtOnce('honest', '192.0.2.2', 1)
+    leaseAtOnce('c', '192.0.2.1', 20)
+    measure()
+    expect(bench.state.owner.allowance.reason?.code).toBe('DISK_QUOTA')
+    // The coordinator gets a grace period to decide.
+    expect(results()).toHaveLength(21)
+    bench.now += 600_000
+    measure()
+    measure()
+    expect(bench.state.owner.allowance.takesWork).toBe(true)
+    expect(results().map(({ coordinator }) => coordinator)).toContain('honest')
   }
-  bench.turn({ kind: 'owner', news: { rules: rulesOf({ profile: 'always', diskGib: 10 }) } })
-  leaseAtOnce('honest', '192.0.2.2', 1)
-  leaseAtOnce('c', '192.0.2.1', 20)
-  measure()
-  expect(bench.state.owner.allowance.reason?.code).toBe('DISK_QUOTA')
-  // a coordinator has time to decide
-  expect(results()).toHaveLength(21)
-  bench.now += 600_000
-  measure()
-  measure()
-  expect(bench.state.owner.allowance.takesWork).toBe(true)
-  expect(results().map(({ coordinator }) => coordinator)).toContain('honest')
-})
+)
 
-// each is looked at for every message: with thousands, one host kept a worker from all other coordinators
-describe('a host has work here for only so many', () => {
+// Every message scans all of them, so thousands would let one host starve other coordinators.
+describe('per-host limit on parties with outstanding work', () => {
   const hasDone = (bench: Bench, chunk: number, member?: string): boolean => {
     bench.say({ announce: { ...announceOf(JOB), ...(member === undefined ? {} : { member }) } })
     if (bench.lease(chunk, 1n)?.decline !== undefined) return false
@@ -52,7 +55,7 @@ describe('a host has work here for only so many', () => {
     state.records.set(peer, { ...record, channel: { ...record.channel, cumulative: amount } })
   }
 
-  it('members, and is asked to pay for them', () => {
+  it('caps members and requests settlement', () => {
     const bench = new Bench()
     bench.meet(0, '', '192.0.2.1')
     expect(hundred.filter(i => hasDone(bench, i, `m${i}`))).toHaveLength(32)
@@ -62,7 +65,7 @@ describe('a host has work here for only so many', () => {
     expect(hasDone(bench, 101, 'another')).toBe(true)
   })
 
-  it('keys, beside those that have paid', () => {
+  it('caps keys, except those that have paid', () => {
     const bench = new Bench()
     const isServed = (key: number, host = '192.0.2.1'): boolean => {
       bench.peer = `c${key}`
@@ -75,14 +78,14 @@ describe('a host has work here for only so many', () => {
     expect(isServed(99)).toBe(true)
   })
 
-  it('members of keys that have paid, with money that they make', () => {
+  it('caps members even across keys that paid in self-issued currency', () => {
     const bench = new Bench()
     const served = [1, 2, 3, 4, 5].map(key => {
       bench.peer = `c${key}`
       bench.meet(0, '', '192.0.2.1')
       setPaid(bench, bench.peer, UNITS_PER_BYC)
       const members = hundred.filter(i => hasDone(bench, i, `m${i}`))
-      // a small loss makes it new again, which must not make room for the next
+      // A small loss makes the key unproven again, which must not free capacity for the next.
       setPaid(bench, bench.peer, 0n)
       return members.length
     })
@@ -90,7 +93,7 @@ describe('a host has work here for only so many', () => {
   })
 })
 
-it('results that wait are not looked at in each turn', () => {
+it('does not scan undecided results on every turn', () => {
   const bench = new Bench()
   bench.meet(0, '', '192.0.2.1')
   bench.lease(0, 1n)

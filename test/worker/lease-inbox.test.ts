@@ -10,7 +10,7 @@ import { handleWorkerEvent } from '../../src/worker/worker.ts'
 import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { Bench, JOB } from './bench.ts'
 
-it('a coordinator cannot fill the log of a worker with leases that carry false content', async () => {
+it('rate-limits log lines for leases with corrupt inline content', async () => {
   const bench = new Bench()
   bench.meet()
   let [lines, posted] = [0, 0]
@@ -32,7 +32,7 @@ it('a coordinator cannot fill the log of a worker with leases that carry false c
   expect(lines).toBeLessThan(1500)
 })
 
-it('a host cannot have a worker store and delete the inputs of any number of leases that it declines', async () => {
+it("bounds the disk writes caused by a host's declined leases", async () => {
   const bench = new Bench()
   bench.meet(0, '', '8.8.8.8')
   const blobs = memoryBlobs()
@@ -60,7 +60,7 @@ it('a host cannot have a worker store and delete the inputs of any number of lea
     await vi.waitFor(() => expect(posted).toBe(frames * 1000))
   }
   expect([put.mock.calls.length, deleted]).toEqual([2000, 2000])
-  // a lease that is taken later ends that
+  // Accepting a later lease lifts the limit.
   bench.now += 60_000
   expect(bench.lease(1, 1n)?.decline).toBeUndefined()
   inbox.receive({ peer: 'c', messages: [unpaid()] })

@@ -8,7 +8,7 @@ import type { BlobRef } from '../../src/model/services.ts'
 import { scratch } from '../runtime/support/tasks.ts'
 import { TwoStores } from './support.ts'
 
-// to read one of the longest can stop a node for a second, and a task that fails by it costs its coordinator nothing
+// Parsing a maximum-size document can block a node for a second, and the failed task costs its coordinator nothing.
 
 let stores: TwoStores
 beforeEach(async () => {
@@ -23,9 +23,9 @@ async function longOnes(bytes: number): Promise<readonly BlobRef[]> {
 }
 
 it.each([
-  ['the strangers of a host have a worker read few long specifications at once', 'host', 2],
-  ["its owner's coordinator has any number read", 'coordinator', 4]
-])('%s, and others do not wait for them', async (_, charged, read) => {
+  ['rate-limits large task specifications per untrusted host', 'host', 2],
+  ['reads all specifications of the own coordinator', 'coordinator', 4]
+])('%s, without blocking other hosts', async (_, charged, read) => {
   const specs = await longOnes(LIMITS.specBytes)
   const asked: string[] = []
   stores.onFetch = ({ sha256 }) => Promise.resolve(void asked.push(sha256))
@@ -40,7 +40,7 @@ it.each([
   expect(specs.filter(({ sha256 }) => asked.includes(sha256))).toHaveLength(read)
 })
 
-it('the same goes for the configs of images', async () => {
+it('rate-limits large image configs per host', async () => {
   const dir = scratch()
   const store = await FolderImageStore.open(dir)
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
@@ -55,7 +55,7 @@ it('the same goes for the configs of images', async () => {
     return await images.acquire(image, source, recall.signal, host, config.sha256).catch((error: unknown) => error)
   }
   const loads = (await longOnes(MAX_DOCUMENT_BYTES)).map(async config => await load(config, 'host'))
-  // which two are first depends on the disk
+  // Which two go first depends on disk timing.
   const first = await Promise.race(loads.map(async (one, i) => await one.then(() => i)))
   await Promise.race(loads.toSpliced(first, 1))
   await load(await stores.there.put(Buffer.from('{}')), 'other host')

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { MOST_BIDS } from '../../src/worker/bidding.ts'
 import { announceOf, Bench } from './bench.ts'
 
-it('a worker keeps only so many bids for all strangers, and the host with most gives way', () => {
+it('caps bids for untrusted coordinators and evicts from the host with the most', () => {
   const bench = new Bench()
   Object.assign(bench.state.config, { own: new Set(['own']) })
   const announce = (peer: string, host: string): void => {
@@ -19,7 +19,7 @@ it('a worker keeps only so many bids for all strangers, and the host with most g
 
   expect(strangers.reduce((sum, peer) => sum + bidsOf(peer), 0)).toBeLessThan(16 * MOST_BIDS)
   expect(['own', 'early', 'late'].map(bidsOf)).toEqual([MOST_BIDS, MOST_BIDS, MOST_BIDS])
-  // an honest one behind the same router
+  // An honest coordinator behind the same NAT.
   bench.peer = 'neighbour'
   bench.meet(0, '', 'crowded')
   announce('another', 'crowded')

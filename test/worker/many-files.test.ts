@@ -5,11 +5,11 @@ import { WorkerEffectRunner } from '../../src/worker/effect-runner.ts'
 import { WorkerTurn } from '../../src/worker/state.ts'
 import { Bench } from './bench.ts'
 
-describe('a coordinator that has its worker handle very many files at once', () => {
+describe('a worker handling very many files', () => {
   type Services = ConstructorParameters<typeof WorkerEffectRunner>[0]
   const turn = (): WorkerTurn => new WorkerTurn(new Bench().state, 0)
 
-  it('has few of them deleted at a time, and none that is needed again', async () => {
+  it('limits concurrent deletions and skips files that are needed again', async () => {
     const deleted = new Set<string>()
     let [now, most] = [0, 0]
     const blobs = {
@@ -31,7 +31,7 @@ describe('a coordinator that has its worker handle very many files at once', () 
     expect(most).toBeLessThan(100)
   })
 
-  it('is sent the small files inside only where they are few', async () => {
+  it('inlines small files only if there are few', async () => {
     const content = vi.fn(() => Promise.resolve(new Uint8Array(1)))
     const services = { blobs: { content }, hook: {}, transport: { send: () => true } } as unknown as Services
     const ref = { sha256: new Uint8Array(32), size: 1, inline: new Uint8Array() }

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { MAX_QUEUED_PER_SLOT } from '../../src/worker/bidding.ts'
 import { Bench } from './bench.ts'
 
-it('strangers that come from one host after the other leave ever fewer leases, and the next still gets some in', () => {
+it('gives each further untrusted host a smaller but nonzero lease quota', () => {
   const bench = new Bench()
   Object.assign(bench.state.config, { slots: 1 })
   const taken = Array.from({ length: 24 }, (_, host) => {

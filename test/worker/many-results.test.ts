@@ -4,8 +4,8 @@ import { encodeMessage } from '../../src/network/control/frames.ts'
 import { type FinishedAttempt, localKey } from '../../src/worker/attempts.ts'
 import { Bench, JOB } from './bench.ts'
 
-// a member can leave results undecided, and the tasks of all other users would lose their leases
-it('a worker with as many results as it keeps can still renew its leases and greet', () => {
+// Otherwise one member's undecided results would cost all other users their leases.
+it('heartbeats and resume messages fit a frame at the maximum result count', () => {
   const bench = new Bench()
   bench.meet()
   bench.lease(0, 1n)
@@ -20,10 +20,10 @@ it('a worker with as many results as it keeps can still renew its leases and gre
   const heartbeats = bench.turn({ kind: 'tick' }).filter(({ heartbeat }) => heartbeat !== undefined)
   expect(heartbeats.flatMap(({ heartbeat }) => heartbeat?.live)).toHaveLength(8193)
   for (const heartbeat of heartbeats) encodeMessage(heartbeat)
-  // the coordinator does not know of this result yet, and would take its attempt for lost
+  // The coordinator has not seen this result, and would treat the attempt as lost if it were omitted.
   bench.finish(9000)
   const [greeting = {}] = bench.turn({ kind: 'peer-up', peer: bench.peer, role: 'coordinator' })
-  // a long receipt may be in it too
+  // Leave space for a large receipt.
   expect(encodeMessage(greeting).length).toBeLessThan(LIMITS.frameBytes / 2)
   for (const chunk of [9000, 9001]) expect(greeting.resume?.live).toContainEqual({ jobId: JOB, chunk, epoch: 1 })
 })

@@ -6,7 +6,7 @@ import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '8.8.8.8'
 
-/** Has a task done for this member, and leaves it unpaid. False where the worker does not take it. */
+/** Runs a task for this member and leaves it unpaid. Returns false if the worker declines. */
 function hasDone(bench: Bench, chunk: number, member: string | undefined, price: bigint, end: string): boolean {
   bench.say({ announce: { ...announceOf(JOB), ...(member === undefined ? {} : { member }) } })
   if (bench.lease(chunk, price)?.decline !== undefined) return false
@@ -18,7 +18,7 @@ function hasDone(bench: Bench, chunk: number, member: string | undefined, price:
   return true
 }
 
-describe.each(['rejects', 'never decides on', 'sums up'])('a host that makes up members and %s all results', end => {
+describe.each(['rejects', 'never decides on', 'sums up'])('a host that invents members and %s all results', end => {
   it.each([
     ['one key', 1],
     ['many keys', 7]
@@ -34,13 +34,13 @@ describe.each(['rejects', 'never decides on', 'sums up'])('a host that makes up 
         const member = chunk % 5 === 4 ? undefined : `m${chunk % members}`
         if (hasDone(bench, chunk, member, UNITS_PER_BYC / 4n, end)) done++
       }
-      // each credit lasts for four, and one extra run
+      // Each credit limit covers four runs, plus one extra.
       expect(done).toBeLessThanOrEqual(2 * (4 + 1))
     }
   })
 })
 
-it('a member whose results were rejected has no credit for a day, and all others have theirs', () => {
+it("rejected results suspend only that member's credit, for a day", () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, 'rejects')).toBe(true)
@@ -51,7 +51,7 @@ it('a member whose results were rejected has no credit for a day, and all others
   expect(hasDone(bench, 3, 'eve', 1n, 'rejects')).toBe(true)
 })
 
-it.each(['rejects', 'never decides on'])('a member who %s a result leaves others the credit that they had', end => {
+it.each(['rejects', 'never decides on'])("a member who %s a result does not reduce others' credit", end => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   const [paid, record] = [6n * UNITS_PER_BYC, recordOf(bench.state, 'c')]
@@ -67,7 +67,7 @@ it.each(['rejects', 'never decides on'])('a member who %s a result leaves others
 it.each([
   ['many results', 8192, 0],
   ['long lists of files', 1, 64 * 1024 ** 2]
-])('a member who leaves %s undecided keeps no other user from a worker, but two do', (_, count, listBytes) => {
+])('one member leaving %s undecided does not block other users, but two do', (_, count, listBytes) => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   hasDone(bench, 0, 'eve', 1n, 'never decides on')

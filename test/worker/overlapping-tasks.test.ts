@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import { JobBundles } from '../../src/worker/job-bundles.ts'
 import { TwoStores } from './support.ts'
 
-describe('a worker whose tasks of strangers overlap', () => {
+describe('a worker with overlapping untrusted tasks', () => {
   let stores: TwoStores
   beforeEach(async () => {
     stores = await TwoStores.open()
@@ -13,7 +13,7 @@ describe('a worker whose tasks of strangers overlap', () => {
     await stores.close()
   })
 
-  it('keeps no large apps of several hosts for them on a full disk, but a small one', async () => {
+  it('reuses only small apps on a full disk', async () => {
     let diskMiB = 4
     const content = { fetch: () => Promise.resolve(), release: () => undefined }
     const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB, outputBytes: 1 }), content)
@@ -32,7 +32,7 @@ describe('a worker whose tasks of strangers overlap', () => {
     await apps.reduce((inner, size, i) => async () => await use(i + 1, size, inner), whileAllRun)()
   })
 
-  it('knows for how long slots stood empty while they waited for content', async () => {
+  it('measures slot time lost waiting for content', async () => {
     let now = 0
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
     onTestFinished(() => clock.mockRestore())
@@ -45,7 +45,7 @@ describe('a worker whose tasks of strangers overlap', () => {
     const results = attempts.map(async attempt => await stores.run(attempt, recall.signal))
     now += 1000
     recall.abort()
-    // there are two slots
+    // There are two slots.
     expect((await Promise.all(results)).map(({ held }) => held?.idleMs)).toEqual([500, 500, 500, 500])
   })
 
@@ -73,7 +73,7 @@ describe('a worker whose tasks of strangers overlap', () => {
     const runs = [await start(0, first)]
     await vi.waitFor(() => expect(seen).toHaveLength(1))
     runs.push(await start(1, second))
-    // its app is here and it has no input, so nothing on its way waits for the disk
+    // The app is cached and the input is empty, so there is no disk I/O to wait for.
     await setImmediate()
     first.abort()
     await vi.waitFor(() => expect(seen).toEqual(expected))

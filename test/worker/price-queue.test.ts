@@ -17,7 +17,7 @@ import { announceOf } from './bench.ts'
 
 const SCRIPT_MS = 1000
 
-/** What waits may be asked about now, by coordinator. */
+/** Starts every query that may run now and returns their coordinators. */
 function begun(lines: PriceQueue): string[] {
   const all: string[] = []
   for (let next = lines.next(); next !== undefined; next = lines.next()) {
@@ -27,8 +27,8 @@ function begun(lines: PriceQueue): string[] {
   return all
 }
 
-describe("the lines for an owner's price script", () => {
-  it('leave a script for whoever comes next, and then take turns', () => {
+describe('PriceQueue', () => {
+  it('reserves a slot for the next coordinator, then shares fairly', () => {
     const lines = new PriceQueue()
     const wait = (coordinator: string, jobId: string): boolean =>
       lines.wait({ coordinator, charged: coordinator, announce: announceOf(jobId), since: 0 })
@@ -43,7 +43,7 @@ describe("the lines for an owner's price script", () => {
     expect(order, 'whoever holds none comes before whoever holds some').toEqual(['b', 'c', 'greedy'])
   })
 
-  it('give no more to a host whose strangers have many keys', () => {
+  it('gives a host no extra slots for extra keys (Sybil attack)', () => {
     const lines = new PriceQueue()
     for (const [coordinator, charged] of [
       ...Array.from({ length: 9 }, (_, i) => [`c${i}`, 'host']),
@@ -53,7 +53,7 @@ describe("the lines for an owner's price script", () => {
     expect(begun(lines)).toEqual(['c0', 'honest', 'c1', 'c2'])
   })
 
-  it('start no script after the other for a stranger, however soon each has answered', () => {
+  it('rate-limits script runs per untrusted host', () => {
     const lines = new PriceQueue()
     const askedAt = (since: number): number =>
       Array.from({ length: 1000 }).flatMap((_, round) => {
@@ -65,7 +65,7 @@ describe("the lines for an owner's price script", () => {
     expect([askedAt(0), askedAt(1000)]).toEqual([ASKED_BY_HOST.atOnce, ASKED_BY_HOST.perSecond])
   })
 
-  it('never let one hold more than its part while another waits', () => {
+  it('never lets one coordinator exceed its share while another waits', () => {
     const coordinator = fc.constantFrom('a', 'b', 'c', 'd', 'e', 'f')
     const event = fc.oneof(
       fc.record({ coordinator, job: fc.nat({ max: 20 }), round: fc.nat({ max: 2 }) }),
@@ -155,14 +155,14 @@ describe('a worker whose owner has a price script', () => {
   const said = ({ sends }: WorkerTurn): unknown[] =>
     sends.map(({ peer, message }) => [peer, message.bid?.price ?? message.noBid?.reason?.code])
 
-  it('has a sandbox start with its first bid for a job, and not before', () => {
+  it('prewarms a sandbox only on the first bid for a job', () => {
     const { hear, answer } = worker()
     const expected = ({ effects }: WorkerTurn): number => effects.filter(({ kind }) => kind === 'expect-task').length
     const turns = [1, 2].flatMap(round => [hear('other', announceOf('mine')), answer(`other/mine/${round}`)])
     expect(turns.map(expected)).toEqual([0, 1, 0, 0])
   })
 
-  it('bids for one coordinator at once while another announces all it can', () => {
+  it('bids promptly for one coordinator while another floods it', () => {
     const { state, hear, answer } = worker()
     for (let i = 0; i < 100; i++) hear('coordinator', announceOf(`j${i}`))
     expect(state.priceQueue.asked.size).toBe(MOST_ASKED_FOR_ONE)
@@ -173,12 +173,12 @@ describe('a worker whose owner has a price script', () => {
     expect([said(turn), asked(turn)]).toEqual([[['coordinator', 5n]], ['coordinator/j3/1']])
   })
 
-  it('asks once about what it is told again and again', () => {
+  it('deduplicates repeated announcements', () => {
     const { hear } = worker()
     expect(Array.from({ length: 20 }, () => asked(hear('coordinator', announceOf('j')))).flat()).toHaveLength(1)
   })
 
-  it('asks nothing whose answer would come after the round, nor for whom is gone, and says so', () => {
+  it('skips queries that are too late or whose coordinator has disconnected', () => {
     const { state, hear, answer, now } = worker()
     for (let i = 0; i < 5; i++) hear('coordinator', announceOf(`j${i}`), now)
     hear('coordinator', announceOf('j4', 2), now + SCRIPT_MS)

@@ -96,7 +96,7 @@ describe('a price script', () => {
       signal
     )
 
-  it('reads the job and answers a price, or a no', async () => {
+  it('reads the job and returns a price or a refusal', async () => {
     expect(await ask('grep -q workMs && echo \'{"price": 0.5}\'')).toEqual({ kind: 'price', price: UNITS_PER_BYC / 2n })
     expect(await ask('echo \'{"no": "not on sundays"}\'')).toEqual({ kind: 'no', why: 'not on sundays' })
   })
@@ -108,23 +108,23 @@ describe('a price script', () => {
     ['echo \'{"price": -1}\'', 'neither'],
     ['echo \'{"price": "1e9"}\'', 'not an amount'],
     ['yes', 'printed more']
-  ])('that does %j gives no price, and why', async (body, why) => {
+  ])('that runs %j fails with a reason', async (body, why) => {
     const answer = await ask(body)
     expect(answer.kind).toBe('failed')
     expect((answer as { why: string }).why).toContain(why)
   })
 
-  it('that takes too long ends with all it started', async () => {
+  it('is killed with its children on timeout', async () => {
     const answer = await ask(`sleep 60 & echo $! > ${join(dir, 'child')}; wait`, 300)
     expect(answer).toEqual({ kind: 'failed', why: 'it took longer than 300 ms' })
     const child = Number(await readFile(join(dir, 'child'), 'utf8'))
-    // nobody may have reaped it: then it is dead all the same
+    // An unreaped zombie counts as dead.
     await vi.waitFor(async () => {
       expect(await readFile(`/proc/${child}/stat`, 'utf8').catch(() => 'gone')).toMatch(/^gone$|\) Z /)
     })
   })
 
-  it('that is not there, and one that is asked of a worker that ends, give no price', async () => {
+  it('fails if it is missing or the worker is shutting down', async () => {
     expect(
       (await askScript({ key: '', command: [join(dir, 'nothing')], timeoutMs: 5000, job: '{}' }, never)).kind
     ).toBe('failed')
@@ -137,7 +137,7 @@ describe('a price script', () => {
     })
   })
 
-  it('says anything else and no price comes of it', () => {
+  it('never yields a negative price from arbitrary output', () => {
     fc.assert(
       fc.property(fc.oneof(fc.string(), fc.json()), text => {
         const answer = readAnswer(text)
@@ -146,7 +146,7 @@ describe('a price script', () => {
     )
   })
 
-  it("decides bids, within the owner's bounds, and its failures are the owner's to see", () => {
+  it("sets bids within the owner's bounds, and its errors are shown only to the owner", () => {
     const network = new SimulatedNetwork(52)
     network.addWorker('w1', { taskMs: 100 })
     network.onWorker('w1', {
@@ -185,7 +185,7 @@ describe('a price script', () => {
   })
 })
 
-it('a price script does not run where its worker was started, as others may have put modules there', async () => {
+it('runs a price script in "/" so that it cannot load planted modules', async () => {
   const command = ['sh', '-c', 'echo "{\\"no\\": \\"in $(pwd).\\"}"']
   const answer = await askScript({ key: '', command, timeoutMs: 5000, job: '{}' }, new AbortController().signal)
   expect(JSON.stringify(answer)).toContain('in /.')

@@ -52,7 +52,7 @@ function paid(payee: string): Store {
   } as unknown as Store
 }
 
-it('a worker does not start on the records of another identity: it would blame coordinators for knowing nothing of it', async () => {
+it("refuses to start on another identity's records", async () => {
   const start = async (self: string): Promise<unknown> =>
     await loadWorker(paid('before'), namedSigner(self), CONFIG, { platforms: [], runtimes: [], egress: false })
   await expect(start('before')).resolves.toBeDefined()
@@ -63,7 +63,7 @@ it('a worker does not start on the records of another identity: it would blame c
   })
 })
 
-it('a brief result of an own machine is stored once the worker commits to it: it has to show it after a restart', () => {
+it("persists a short task's result on commitment, so it can be revealed after a restart", () => {
   const bench = new Bench()
   bench.meet()
   bench.lease(0, 1n, 1, { showAtOnce: true })
@@ -75,7 +75,7 @@ it('a brief result of an own machine is stored once the worker commits to it: it
   expect(bench.stored.has(key)).toBe(true)
 })
 
-it('a brief result that was stored with its verdict leaves the database again: a stranger could fill that for good', () => {
+it("deletes a short task's result that was persisted with its verdict", () => {
   const bench = new Bench()
   const attempt = { jobId: JOB, chunk: 0, epoch: 1 }
   bench.meet(0, '', '192.0.2.1')

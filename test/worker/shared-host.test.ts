@@ -10,7 +10,7 @@ import type { TaskResult } from '../../src/worker/state.ts'
 import { scratch } from '../runtime/support/tasks.ts'
 import { TwoStores } from './support.ts'
 
-// all who come through one relay or proxy, or from behind one router, count as one host
+// Peers behind the same relay, proxy or NAT count as one host.
 
 let stores: TwoStores
 let images: TaskImages
@@ -29,7 +29,7 @@ afterEach(async () => {
   await stores.close()
 })
 
-/** Each has the same layer. */
+/** All these images share one layer. */
 async function imageOf(comment: string): Promise<Image> {
   const tar = pack()
   tar.entry({ name: 'secret', mtime: new Date(0) }, 'of its owner')
@@ -52,7 +52,7 @@ async function run(coordinator: string, image: Image): Promise<TaskResult> {
 it.each([
   ['an image', 'private'],
   ['a layer', 'made by the thief']
-])('%s of one coordinator serves no other at its host that only knows the hash', async (_, comment) => {
+])('does not share %s with a coordinator on the same host that only knows its hash', async (_, comment) => {
   const image = await imageOf('private')
   expect(await run('owner', image)).toMatchObject({ ok: true })
   const secret = [image.config, ...image.layers].map(({ sha256 }) => sha256)
@@ -66,12 +66,12 @@ it.each([
   expect(await run('owner', image)).toMatchObject({ ok: true })
 })
 
-it("an image does not fail with one of a member that has its config and another's layer", async () => {
+it('a forged image with the same config does not poison the genuine one', async () => {
   const image = await imageOf('public')
   const lie = { ...image, layers: [await stores.there.put(Buffer.alloc(1024))] }
   const { signal } = new AbortController()
   const source = async ({ sha256 }: ImagePart) => await Promise.resolve(stores.there.open(sha256))
-  // the lie comes first, and is still on its way when the true one is asked for
+  // The forged image is still loading when the genuine one is requested.
   const found = vi.spyOn(FolderImageStore.prototype, 'find')
   onTestFinished(() => found.mockRestore())
   found.mockResolvedValueOnce(undefined).mockResolvedValueOnce(undefined)
@@ -79,13 +79,13 @@ it("an image does not fail with one of a member that has its config and another'
   expect(loads.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
 })
 
-it('two coordinators with the same app have no common runner, which one could end by a recall', async () => {
+it('gives two coordinators separate runners for the same app', async () => {
   const task = await stores.attempt(0, await stores.spec())
   for (const coordinator of ['one', 'another']) await stores.run({ ...task, coordinator, charged: 'relay' })
   expect(new Set(stores.tasks.map(({ bundleKey }) => bundleKey)).size).toBe(2)
 })
 
-it('nor have two users of one coordinator', async () => {
+it('gives two users of one coordinator separate runners', async () => {
   const task = await stores.attempt(0, await stores.spec())
   for (const whose of [{}, { member: 'one' }, { member: 'another' }]) await stores.run({ ...task, ...whose })
   expect(new Set(stores.tasks.map(({ bundleKey }) => bundleKey)).size).toBe(3)

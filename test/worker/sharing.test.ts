@@ -10,7 +10,7 @@ function runningOf({ state }: Bench, peer: string): string[] {
   return [...state.attempts].flatMap(([key, it]) => (it.coordinator === peer && it.state === 'RUNNING' ? key : []))
 }
 
-/** Coordinators that all have work for a worker of four slots, each with the host it is on. */
+/** A four-slot worker saturated by these coordinators, given as peer to host. */
 function busyBench(coordinators: Readonly<Record<string, string | undefined>>): Bench {
   const bench = new Bench()
   for (const [peer, network] of Object.entries(coordinators)) {
@@ -24,8 +24,8 @@ function busyBench(coordinators: Readonly<Record<string, string | undefined>>): 
   return bench
 }
 
-describe('machine time of a worker', () => {
-  it('is shared among strangers by their hosts, however many keys they have there', () => {
+describe('fair sharing of worker time', () => {
+  it('shares by host, not by key (Sybil attack)', () => {
     const bench = busyBench({ a1: HOST, a2: HOST, a3: HOST, honest: '198.51.100.0/24' })
     expect(shareOf(new WorkerTurn(bench.state, bench.now), 4, 'honest')).toBe(2)
     for (let round = 0; round < 30; round++) {
@@ -42,7 +42,7 @@ describe('machine time of a worker', () => {
     expect(honest / done.length).toBeGreaterThan(0.4)
   })
 
-  it('is not kept from others by a coordinator whose content never comes', () => {
+  it('prevents starvation by a coordinator that withholds content', () => {
     const bench = busyBench({ silent: HOST })
     const taken = runningOf(bench, 'silent')
     expect(taken.length).toBeGreaterThanOrEqual(bench.state.config.slots)
@@ -56,13 +56,13 @@ describe('machine time of a worker', () => {
       bench.finish(chunk, 100)
     }
     expect(runningOf(bench, 'silent').length).toBeLessThanOrEqual(17 * bench.state.config.slots)
-    // what came after all counts again
+    // Tasks count again once their content arrives.
     bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: undefined }) as const))
     for (let chunk = 40; chunk < 80; chunk++) bench.lease(chunk, 1n)
     expect(runningOf(bench, 'honest').length).toBeLessThan(40)
   })
 
-  it('is not kept from others by leases that are recalled just before their content is late', () => {
+  it('prevents starvation by leases recalled just before their content is late', () => {
     const bench = new Bench()
     const running = (peer: string) =>
       [...bench.state.attempts].filter(([, { coordinator, state }]) => coordinator === peer && state === 'RUNNING')
@@ -90,7 +90,7 @@ describe('machine time of a worker', () => {
     expect(done).toBeGreaterThanOrEqual(12)
   })
 
-  it('is given to one whose leases come while all places wait for content of a host, for as long as that took', () => {
+  it('lends slots that wait for content to others, for as long as the wait took', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
     bench.lease(0, 1n)
@@ -105,13 +105,13 @@ describe('machine time of a worker', () => {
     bench.turn(...taken.map(key => ({ kind: 'content-wait', key, wait: 'moment' }) as const))
     const begun = runningOf(bench, 'honest').length
     expect(begun).toBeGreaterThanOrEqual(bench.state.config.slots)
-    // one on a slow line keeps its places from those who had more
+    // A host on a slow link keeps its slots against hosts that have had more time.
     for (let chunk = 0; chunk < begun; chunk++) bench.finish(chunk, 1000)
     bench.lease(20, 1n)
     expect(runningOf(bench, 'honest')).toEqual([])
   })
 
-  it.each(['are taken back', 'fail before they run'])('is not spent on any number of leases that %s', how => {
+  it.each(['are taken back', 'fail before they run'])('rate-limits leases that %s', how => {
     const bench = new Bench()
     const takenOf = (count: number, first: number): number =>
       Array.from({ length: count }, (_, i) => first + i).filter(chunk => {
@@ -132,7 +132,7 @@ describe('machine time of a worker', () => {
     expect(takenOf(100, 0)).toBe(100)
   })
 
-  it('is spent on any number of leases that run', () => {
+  it('does not rate-limit leases that run', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
     for (let chunk = 0; chunk < 2000; chunk++) {
@@ -141,7 +141,7 @@ describe('machine time of a worker', () => {
     }
   })
 
-  it('is not saved up by a lease whose content is late, while another host has its own charged and recalls them', () => {
+  it('lets no host bank time on a stalled lease while a colluding host recalls its own', () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
     bench.lease(0, 1n)
@@ -164,7 +164,7 @@ describe('machine time of a worker', () => {
     expect(bench.state.attempts.get(`honest/${JOB}/0/1`)?.state).toBe('RUNNING')
   })
 
-  it('is not lost for a day by a first lease that is recalled, where the input of a stranger has taken so long', () => {
+  it("does not overcharge a recalled first lease after another host's day-long fetch", () => {
     const bench = new Bench()
     bench.meet(0, '', HOST)
     bench.lease(0, 1n)
@@ -188,11 +188,11 @@ describe('machine time of a worker', () => {
   })
 
   describe.each(['are recalled', 'fail', 'hide their time', 'are recalled and hide their time'])(
-    'where a stranger has short tasks, and then long ones that %s,',
+    'when an untrusted host follows short tasks with long ones that %s,',
     end => {
       const HOUR_MS = 3600_000
 
-      /** The slots are taken by the oldest tasks. Returns whose these were. */
+      /** Finishes the oldest running task and returns its coordinator. */
       function runOldest(bench: Bench): string | undefined {
         const [key, attempt] = [...bench.state.attempts].find(([, { state }]) => state === 'RUNNING') ?? []
         if (key === undefined || attempt === undefined) return undefined
@@ -209,7 +209,7 @@ describe('machine time of a worker', () => {
         return attempt.coordinator
       }
 
-      it('is kept from others for no more than two of them in each slot', () => {
+      it('delays others by at most two tasks per slot', () => {
         const bench = busyBench({ greedy: HOST })
         bench.finish(0, 1)
         for (let chunk = 20; chunk < 200; chunk++) bench.lease(chunk, 1n)
@@ -227,7 +227,7 @@ describe('machine time of a worker', () => {
     ['memory, though it asks for next to none', { minMemoryMiB: 1 }, 512],
     ['cores', { platform: 'docker', minCores: 4 }, 2048],
     ['GPUs', { gpuCount: 1 }, 2048]
-  ])('where each task of a stranger needs all %s,', (_, needs, memoryMiB) => {
+  ])('when each untrusted task needs all %s,', (_, needs, memoryMiB) => {
     const HOUR_MS = 3600_000
 
     function greedyBench(leases: number): Bench {
@@ -245,20 +245,20 @@ describe('machine time of a worker', () => {
       return bench
     }
 
-    it('has one more of them after a long one, as they run one by one', () => {
+    it('starts only one more after a long task', () => {
       const bench = greedyBench(20)
       bench.finish(0, HOUR_MS)
       expect([...bench.state.attempts.values()].filter(({ state }) => state === 'RUNNING')).toHaveLength(1)
     })
 
-    it('has two of them in the sandbox where all are long', () => {
+    it('keeps two in the sandbox if all are long', () => {
       const bench = greedyBench(2)
       bench.finish(0, HOUR_MS)
       for (let chunk = 2; chunk < 20; chunk++) expect(bench.lease(chunk, 1n)?.decline).toBeUndefined()
       expect([...bench.state.attempts.values()].filter(({ state }) => state === 'RUNNING')).toHaveLength(2)
     })
 
-    it('is charged to it in full, and not to those that wait meanwhile', () => {
+    it('charges the host for all slots, and others nothing for waiting', () => {
       const bench = greedyBench(1)
       const charged = vi.spyOn(bench.state.queue, 'end')
       bench.peer = 'honest'
@@ -271,13 +271,13 @@ describe('machine time of a worker', () => {
       }
       end('c', HOUR_MS, 0)
       end('honest', 1000, HOUR_MS)
-      // its half a GiB is one slot of four, or all of them
+      // Its 512 MiB count as one of four slots, or as all of them.
       const honestMs = (1000 * 2048) / memoryMiB
       expect(charged.mock.calls.map(([, , ranMs, besideMs = 0]) => ranMs + besideMs)).toEqual([4 * HOUR_MS, honestMs])
     })
   })
 
-  it('is shared by key where hosts say nothing, as on a private network', () => {
+  it('shares by key when hosts are unknown, as on a private network', () => {
     const bench = busyBench({ a: undefined, b: undefined })
     expect(shareOf(new WorkerTurn(bench.state, bench.now), 4, 'a')).toBe(2)
   })

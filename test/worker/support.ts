@@ -16,7 +16,7 @@ import { type TaskHook, TaskRunner } from '../../src/worker/task-runner.ts'
 
 const USAGE = { wallMs: 1, cpuMs: 1, peakMemoryBytes: 1 }
 
-/** A coordinator's and a worker's real blob stores, and between them a way that a test can hold up. */
+/** Real blob stores of a coordinator and a worker, joined by a transport that tests can stall. */
 export class TwoStores {
   readonly admission = new Admission(2, { tasks: 2, memoryMiB: 2048, suspended: false, release: false }, 30)
   readonly there: OpenBlobStore
@@ -24,31 +24,31 @@ export class TwoStores {
   readonly holds = new ContentLocks()
   readonly given = new GivenContent()
   readonly fetched: string[] = []
-  /** what the runner told of tasks that wait for their content */
+  /** Content waits reported by the runner. */
   readonly waits: (readonly [key: string, wait: ContentWait | undefined])[] = []
-  /** content that the runner let go */
+  /** Content released by the runner. */
   readonly unused: string[] = []
-  /** what the worker told the coordinator */
+  /** Messages sent to the coordinator. */
   readonly sent: Message[] = []
-  /** tasks the app was run with */
+  /** Tasks passed to the executor. */
   readonly tasks: Task[] = []
-  /** called before content travels */
+  /** Called before each transfer. */
   onFetch: (ref: BlobRef, signal: AbortSignal) => Promise<void> = () => Promise.resolve()
-  /** called before a message goes */
+  /** Called before each send, to simulate backpressure. */
   hasRoom: (message: Message, signal: AbortSignal) => Promise<boolean> = () => Promise.resolve(true)
-  /** the app: result files by path */
+  /** The stub app. Returns result files by path. */
   app: (task: Task, io: TaskIo) => Promise<Readonly<Record<string, string>>> = () =>
     Promise.resolve({ 'out.bin': 'done' })
-  /** room for the results of one task on the worker's disk */
+  /** Output quota per task. */
   roomBytes = 100_000
-  /** room on the worker's disk */
+  /** Free disk space on the worker. */
   diskMiB = 100
   isNearlyFull = false
-  /** what the sandbox says in the end; default: that all went well */
+  /** The sandbox's outcome; success by default. */
   outcome: TaskOutcome = { ok: true, usage: USAGE, logs: { stdout: '', stderr: '', truncated: false } }
   hook: TaskHook = {}
   fetchImage: NonNullable<Executor['fetchImage']> = () => Promise.resolve(() => undefined)
-  /** the coordinator of the worker's owner */
+  /** Peer id of the worker's own coordinator. */
   own = ''
   readonly runner: TaskRunner
   readonly #dir: string
@@ -107,12 +107,12 @@ export class TwoStores {
     await rm(this.#dir, { recursive: true, force: true })
   }
 
-  /** Runs an attempt's task under a key of its own. */
+  /** Runs the task under its attempt key. */
   async run(attempt: LeasedTask, signal: AbortSignal = new AbortController().signal): Promise<TaskResult> {
     return await this.runner.run(localKey(attempt.coordinator, attempt.id), attempt, signal)
   }
 
-  /** Puts a task specification of one file at the coordinator. */
+  /** Stores a single-file task specification at the coordinator. */
   async spec(change: Partial<TaskSpec> = {}, limits: Partial<TaskSpec['limits']> = {}): Promise<BlobRef> {
     const file = await this.there.put(Buffer.from('the app'))
     const spec: TaskSpec = {

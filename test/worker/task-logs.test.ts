@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { TwoStores } from './support.ts'
 
-describe('a worker whose app prints', () => {
+describe('task log forwarding', () => {
   let stores: TwoStores
   beforeEach(async () => {
     stores = await TwoStores.open()
@@ -11,7 +11,7 @@ describe('a worker whose app prints', () => {
     await stores.close()
   })
 
-  it('tells its coordinator in a few messages what an app prints byte by byte', async () => {
+  it('batches byte-sized writes into few messages', async () => {
     stores.app = (_, { onLog }) => {
       for (let i = 0; i < 10_000; i++) onLog?.(i % 2 === 0 ? 'stdout' : 'stderr', String(i % 10))
       return Promise.resolve({})
@@ -23,7 +23,7 @@ describe('a worker whose app prints', () => {
     ])
   })
 
-  it('has a task end only when its log has gone, one piece at a time', async () => {
+  it('flushes the log sequentially before the task completes', async () => {
     let atOnce = 0
     stores.hasRoom = async () => {
       const isAlone = ++atOnce === 1
@@ -39,7 +39,7 @@ describe('a worker whose app prints', () => {
     expect(stores.sent.map(({ log }) => log?.text).join('')).toBe('0123456789'.repeat(6000))
   })
 
-  it('cuts a log that waits for a busy line when its task has to end, and says so', async () => {
+  it('truncates a log under backpressure on recall, with a notice', async () => {
     const attempt = await stores.attempt(0, await stores.spec())
     const recall = new AbortController()
     stores.hasRoom = async ({ log }, signal) => {

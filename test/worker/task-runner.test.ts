@@ -10,7 +10,7 @@ function appFailed(code: FailedOutcome['code'], message: string, wallMs = 1): Fa
   return { ok: false, failureClass: 'app', code, message, usage, logs: { stdout: '', stderr: '', truncated: false } }
 }
 
-describe('a worker that runs what a stranger asks', () => {
+describe('TaskRunner', () => {
   let stores: TwoStores
   beforeEach(async () => {
     stores = await TwoStores.open()
@@ -23,7 +23,7 @@ describe('a worker that runs what a stranger asks', () => {
     ['memory', { memoryMiB: 2048 }, 'asks for 2048 MiB of memory, this worker lends 1024'],
     ['results', { outputBytes: 2 ** 40 }, 'asks for 1099511627776 bytes of results'],
     ['logs', { logBytes: 2 ** 30 }, 'asks for 1073741824 bytes of logs']
-  ])('refuses a task that asks for more %s than it lends, and is not to blame', async (_, limits, text) => {
+  ])('rejects a task above its limit for %s, without taking the blame', async (_, limits, text) => {
     const result = await stores.run(await stores.attempt(0, await stores.spec({}, limits)))
     expect(result).toMatchObject({
       ok: false,
@@ -38,7 +38,7 @@ describe('a worker that runs what a stranger asks', () => {
     ['programs of the machine', { platform: 'host', host: { network: 'none', programs: [], pythonModules: [] } }],
     ['a container', { platform: 'docker' }],
     ['the network', { host: { network: 'egress', programs: [], pythonModules: [] } }]
-  ])('refuses a task for %s when its job was announced without', async (_, change) => {
+  ])('rejects a task that needs %s unless announced', async (_, change) => {
     const result = await stores.run(await stores.attempt(0, await stores.spec(change)))
     expect(result).toMatchObject({
       ok: false,
@@ -53,7 +53,7 @@ describe('a worker that runs what a stranger asks', () => {
     ['cores', { cores: 64 }, 'with 4 cores, and its task asks for 64'],
     ['GPUs', { gpus: 2 }, 'with 1 GPUs, and its task asks for 2'],
     ['another GPU', { gpus: ['H200'] }, 'with other GPUs than H200']
-  ])('gives no container more than its job was announced and priced with: %s', async (_, change, text) => {
+  ])('rejects a container that exceeds the announced resources: %s', async (_, change, text) => {
     const part = { sha256: 'a'.repeat(64), size: 1 }
     const image = { reference: 'x', config: part, layers: [part], architecture: 'amd64' }
     const container = { image, network: 'none' as const, gpus: [], ...change }
@@ -69,7 +69,7 @@ describe('a worker that runs what a stranger asks', () => {
     })
   })
 
-  it("gives all that it reaches itself only to an app of its owner's coordinator that asks for it", async () => {
+  it("grants full network access only to the own coordinator's apps that request it", async () => {
     const image = { reference: 'x', config: { sha256: 'a'.repeat(64), size: 1 }, architecture: 'amd64' }
     const isOwnIn = async (own: string, network: 'internet' | 'egress'): Promise<unknown> => {
       stores.own = own
@@ -84,7 +84,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(await isOwnIn('', 'egress')).toBeUndefined()
   })
 
-  it('believes no size of a file that another task brings just while it is asked for', async () => {
+  it('checks the size of a file that another task stores concurrently', async () => {
     const content = Buffer.from('longer than is said')
     const { sha256 } = await stores.there.put(content)
     stores.own = 'coordinator'
@@ -96,7 +96,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks).toEqual([])
   })
 
-  it('lets its results take no more than its disk has room for, and gives back what needs more', async () => {
+  it('caps output at the free disk space and releases a task that needs more', async () => {
     stores.roomBytes = 500
     stores.outcome = appFailed('OUTPUT_EXCEEDED', 'wrote more than 500 bytes')
     expect(await stores.run(await stores.attempt(0, await stores.spec()))).toMatchObject({
@@ -106,7 +106,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks[0]?.limits.outputBytes).toBe(500)
   })
 
-  it("ends the task of a coordinator's member when its pay ends, and says so", async () => {
+  it("stops a member's task when its paid time ends, with a remedy", async () => {
     stores.outcome = appFailed('TIMEOUT', 'ran longer than 0.2 s', 200)
     const attempt = await stores.attempt(0, await stores.spec())
     const result = await stores.run({ ...attempt, mostMs: 200, member: 'eve' })
@@ -114,7 +114,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks[0]?.limits.wallMs).toBe(200)
   })
 
-  it('knows how long a task had its slot, also when its sandbox does not say so', async () => {
+  it('measures slot time even if the sandbox reports none', async () => {
     let now = 0
     vi.spyOn(performance, 'now').mockImplementation(() => now)
     const ends: (() => void)[] = []
@@ -131,7 +131,7 @@ describe('a worker that runs what a stranger asks', () => {
       ends[chunk]?.()
       held.push((await result).held)
     }
-    // the third had to wait for one of the two slots
+    // The third waited for one of the two slots.
     expect(held.map(it => [it?.waitedMs, it?.slotMs])).toEqual([
       [0, 1000],
       [0, 2000],
@@ -139,13 +139,13 @@ describe('a worker that runs what a stranger asks', () => {
     ])
   })
 
-  it('tells a coordinator of a failure no more than fits into a message', async () => {
+  it('truncates a failure message to the protocol limit', async () => {
     stores.outcome = appFailed('ENTRYPOINT_INVALID', `imports ${'x'.repeat(LIMITS.reasonChars)}`)
     const result = await stores.run(await stores.attempt(0, await stores.spec()))
     expect(result.ok ? '' : result.message).toHaveLength(LIMITS.reasonChars)
   })
 
-  it('refuses an app folder too large for it before it fetches a byte of it', async () => {
+  it('rejects an oversized app before fetching it', async () => {
     const spec = await stores.spec({ files: [{ path: 'app.wasm', size: 200 * 1024 ** 2, sha256: 'a'.repeat(64) }] })
     expect(await stores.run(await stores.attempt(0, spec))).toMatchObject({
       code: 'SPEC_INVALID',
@@ -154,7 +154,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.fetched).toEqual([spec.sha256])
   })
 
-  it('refuses a specification that is no JSON, or says another size of content it has', async () => {
+  it('rejects a specification with invalid JSON or a false file size', async () => {
     const garbage = await stores.there.put(Buffer.from('{'))
     expect(await stores.run(await stores.attempt(0, garbage))).toMatchObject({
       failureClass: 'transport',
@@ -170,7 +170,7 @@ describe('a worker that runs what a stranger asks', () => {
     })
   })
 
-  it('keys its caches by what the app folder holds, whatever the specification says', async () => {
+  it('keys caches by app content, ignoring the claimed bundle key', async () => {
     const other = await stores.there.put(Buffer.from('another app'))
     const specs = [
       await stores.spec(),
@@ -185,7 +185,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(['c'.repeat(64), 'd'.repeat(64)]).not.toContain(first)
   })
 
-  it('lets apps go that its disk has no room for, but none that a task still uses', async () => {
+  it('evicts only unused apps under disk pressure', async () => {
     const [first, second, third] = await Promise.all(
       ['first', 'second', 'third'].map(async name => {
         const file = await stores.there.put(Buffer.alloc(700_000, name))
@@ -195,7 +195,7 @@ describe('a worker that runs what a stranger asks', () => {
     if (first === undefined || second === undefined || third === undefined) throw new Error('there are three')
     stores.diskMiB = 1
     stores.app = async () => {
-      // two others run while the first does
+      // Two other apps run while the first is in use.
       if (stores.tasks.length === 1)
         for (const [i, { spec }] of [second, third].entries()) await stores.run(await stores.attempt(i + 1, spec))
       return {}
@@ -203,13 +203,13 @@ describe('a worker that runs what a stranger asks', () => {
     await stores.run(await stores.attempt(0, first.spec))
     await expect.poll(() => stores.unused).toEqual(expect.arrayContaining([second.app, third.app]))
     expect(stores.unused).not.toContain(first.app)
-    // its owner gives no more room
+    // The quota drops to zero.
     stores.diskMiB = 0
     stores.runner.makeRoom()
     await expect.poll(() => stores.unused).toContain(first.app)
   })
 
-  it("has no apps of a stranger fill the disk, and room for another's beside them", async () => {
+  it('limits app disk usage per untrusted host', async () => {
     const task = async (chunk: number, host: string) => {
       const file = await stores.there.put(Buffer.alloc(80_000, host + String(chunk)))
       const spec = await stores.spec({ files: [{ path: 'app.wasm', ...file }] })
@@ -231,11 +231,11 @@ describe('a worker that runs what a stranger asks', () => {
     await vi.waitFor(() => expect(stores.tasks).toHaveLength(4))
     end()
     expect((await Promise.all([...results, other])).filter(({ ok }) => ok)).toHaveLength(4)
-    // those that no task uses are not in the way
+    // Unused apps do not count against the limit.
     expect(await stores.run(await task(7, '192.0.2.1'))).toMatchObject({ ok: true })
   })
 
-  it('has no apps of a stranger fill the disk that came one after the other', async () => {
+  it('applies the per-host disk limit to cached apps', async () => {
     const content = { fetch: () => Promise.resolve(), release: () => undefined }
     const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB: 1, outputBytes: 1 }), content)
     const files = [{ path: 'app.wasm', ...(await stores.there.put(Buffer.alloc(200_000))) }]
@@ -251,7 +251,7 @@ describe('a worker that runs what a stranger asks', () => {
     await use(2)
   })
 
-  it('has no apps fill its memory that name one small file ten thousand times', async () => {
+  it('bounds memory for apps that list one small file thousands of times', async () => {
     const released: string[] = []
     const bundles = new JobBundles(stores.there, () => ({ memoryMiB: 1024, diskMiB: 4000, outputBytes: 1 }), {
       fetch: () => Promise.resolve(),
@@ -271,7 +271,7 @@ describe('a worker that runs what a stranger asks', () => {
     })
   })
 
-  it('lets a file of an app go that was stored late, after a recall and another try at the same app', async () => {
+  it('releases an app file stored late, after a recall and a retry', async () => {
     const file = await stores.there.put(Buffer.from('the app'))
     const [attempt, recall] = [await stores.attempt(0, await stores.spec()), new AbortController()]
     const stored = Promise.withResolvers<void>()
@@ -289,7 +289,7 @@ describe('a worker that runs what a stranger asks', () => {
     await expect.poll(() => stores.unused).toContain(file.sha256)
   })
 
-  it('uses nothing of another coordinator for one that only knows its hash', async () => {
+  it("does not use another coordinator's content on knowledge of its hash alone", async () => {
     const secret = await stores.here.put(Buffer.from('the input of another coordinator'))
     const attempt = await stores.attempt(0, await stores.spec())
     const withSecret = { ...attempt, input: secret }
@@ -297,13 +297,13 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.tasks).toEqual([])
     await stores.there.put(Buffer.from('the input of another coordinator'))
     expect(await stores.run(withSecret)).toMatchObject({ ok: true })
-    // it has shown that it has it
+    // The coordinator has now proven possession.
     const fetched = stores.fetched.length
     expect(await stores.run(withSecret)).toMatchObject({ ok: true })
     expect(stores.fetched).toHaveLength(fetched)
   })
 
-  it('uses nothing of another coordinator that comes just while one asks for it by its hash', async () => {
+  it("does not use another coordinator's content that arrives during the fetch (TOCTOU)", async () => {
     const bytes = Buffer.from('the input of another coordinator')
     const input = await stores.there.put(bytes)
     await stores.there.delete(input.sha256)
@@ -314,7 +314,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(await stores.run({ ...attempt, input })).toMatchObject({ ok: false, code: 'INPUT_UNAVAILABLE' })
   })
 
-  it('says when the content of a task does not come for a while, and when it is here after all', async () => {
+  it('reports delayed content and its arrival', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     try {
       const attempt = await stores.attempt(0, await stores.spec())
@@ -337,7 +337,7 @@ describe('a worker that runs what a stranger asks', () => {
     }
   })
 
-  it('does not delete what is here because a coordinator names it as a part of an image', async () => {
+  it('does not delete existing content claimed as an image part', async () => {
     const result = await stores.here.put(Buffer.from('the result for another coordinator'))
     stores.app = async (_, io) => {
       await expect(io.imagePart?.(result, io.signal)).rejects.toThrow()
@@ -345,11 +345,11 @@ describe('a worker that runs what a stranger asks', () => {
     }
     expect(await stores.run(await stores.attempt(0, await stores.spec()))).toMatchObject({ ok: true })
     expect(await stores.here.has(result.sha256)).toBe(true)
-    // whether something needs it is known elsewhere
+    // The caller decides whether it is still needed.
     expect(stores.unused).toEqual([result.sha256])
   })
 
-  it('does not commit to a result that no coordinator accepts', async () => {
+  it('does not commit to an invalid file list', async () => {
     stores.app = () => Promise.resolve({ a: '1', 'a/b': '2' })
     expect(await stores.run(await stores.attempt(0, await stores.spec()))).toMatchObject({
       ok: false,
@@ -358,7 +358,7 @@ describe('a worker that runs what a stranger asks', () => {
     })
   })
 
-  it('goes on with what a job shares when the task that asked for it first is cancelled', async () => {
+  it('continues a shared load when its first task is cancelled', async () => {
     const spec = await stores.spec()
     const first = new AbortController()
     let reached: () => void = () => undefined
@@ -388,7 +388,7 @@ describe('a worker that runs what a stranger asks', () => {
     expect(stores.fetched.filter(sha256 => sha256 === spec.sha256)).toHaveLength(1)
   })
 
-  it('ends the load when nobody waits for it any more, and begins it anew for the next', async () => {
+  it('aborts a load without waiters and restarts it for the next task', async () => {
     const spec = await stores.spec()
     const only = new AbortController()
     const held = stores.onFetch

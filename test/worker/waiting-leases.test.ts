@@ -5,7 +5,7 @@ import { announceOf, Bench, JOB } from './bench.ts'
 
 const HOST = '8.8.8.8'
 const HOUR_MS = 3600_000
-/** The suggested tariff of one core, units. */
+/** The suggested tariff for one core, in units per millisecond. */
 const PER_MS = 1000n
 
 /** Leases a chunk that is expected to take a second, and may take an hour. */
@@ -14,7 +14,7 @@ function leaseLong(bench: Bench, chunk: number): void {
   expect(bench.lease(chunk, PER_MS * BigInt(HOUR_MS), 1, { mostMs: HOUR_MS })?.decline).toBeUndefined()
 }
 
-/** Runs all that the worker still wants to run. Returns how many tasks that were. */
+/** Finishes all remaining tasks and returns their count. */
 function workOff(bench: Bench, ranMs: number): number {
   for (let done = 0; ; done++) {
     const next = [...bench.state.attempts.values()].find(attempt => !isFinished(attempt))
@@ -28,7 +28,7 @@ it.each([
   ['one key', 1, 1],
   ['many keys that have left', 30, 1],
   ['many members', 1, 30]
-])('a host with %s has no long tasks run beyond its credit by leasing them all at once', (_, keys, members) => {
+])('a host with %s cannot exceed its credit with a burst of long leases', (_, keys, members) => {
   const bench = new Bench()
   for (let chunk = 0; chunk < 60; chunk++) {
     bench.peer = `c${chunk % keys}`
@@ -37,11 +37,11 @@ it.each([
     leaseLong(bench, chunk)
     if (keys > 1 && chunk >= 60 - keys) bench.turn({ kind: 'peer-down', peer: bench.peer })
   }
-  // three use up the credit of two users; four more run by then
+  // Three tasks exhaust two users' credit; four more are running by then.
   expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
 })
 
-it('a host has no long tasks run beyond its credit by recalling each before the time that was expected of it', () => {
+it('a host cannot exceed its credit by recalling tasks before their estimated end', () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   leaseLong(bench, 0)
@@ -55,7 +55,7 @@ it('a host has no long tasks run beyond its credit by recalling each before the 
     bench.turn({ kind: 'task-done', key: next[0], result, content: [] })
     return true
   }
-  // the input of a short task takes an hour, and so long the next ones are expected to take
+  // A short task's input takes an hour, which inflates later estimates.
   bench.now += HOUR_MS
   bench.finish(0, 1)
   for (const attempt of [...bench.state.attempts.unfinished.values()]) if (attempt.state === 'RUNNING') recallNext(0)
@@ -64,7 +64,7 @@ it('a host has no long tasks run beyond its credit by recalling each before the 
   expect(hours).toBeLessThanOrEqual(8)
 })
 
-it('leases that wait are given back with the reason, and only once the credit does not last', () => {
+it('releases queued leases with CREDIT_LIMIT only once credit runs out', () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   for (let chunk = 0; chunk < 20; chunk++) leaseLong(bench, chunk)
@@ -76,7 +76,7 @@ it('leases that wait are given back with the reason, and only once the credit do
   expect(workOff(bench, 1000)).toBe(4)
 })
 
-it('a recalled task is not leased again before it has ended, however many others have ended since', () => {
+it('declines a repeated lease while its recalled task is still running', () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
   const recall = (chunk: number) =>
@@ -86,6 +86,6 @@ it('a recalled task is not leased again before it has ended, however many others
     recall(chunk)
     if (chunk > 0) bench.turn({ kind: 'task-done', key: `c/${JOB}/${chunk}/1`, result: failure('app'), content: [] })
   }
-  // the end of the first would pass for that of the second, which would run on unknown
+  // Otherwise the first task's exit would be attributed to the second, leaving that one untracked.
   expect(bench.lease(0, 1n)?.decline?.reason?.code).toBe('STALE_EPOCH')
 })

@@ -7,7 +7,7 @@ import { Bench, JOB } from './bench.ts'
 
 const HOUR_MS = 3_600_000
 
-describe('work of which a coordinator sees no result, but all that the app printed', () => {
+describe('unpaid work whose result can leak through logs', () => {
   let bench: Bench
   beforeEach(() => {
     bench = new Bench()
@@ -41,7 +41,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     ['are recalled while they run', chunk => [recall(chunk), fail(chunk, HOUR_MS)]],
     ['are recalled as they end', chunk => [recall(chunk), bench.finish(chunk, HOUR_MS)]],
     ['have a result that is never asked for', chunk => [bench.finish(chunk, HOUR_MS), recall(chunk)]]
-  ])('ends after four times its credit where tasks %s', (_, end) => {
+  ])('is capped at four times the credit limit when tasks %s', (_, end) => {
     for (let chunk = 0; chunk < 4; chunk++) {
       expect(lease(chunk)?.decline).toBeUndefined()
       end(chunk)
@@ -52,7 +52,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     expect(lease(5)?.decline).toBeUndefined()
   })
 
-  it('counts for the time beyond its lease too, and for a new key on its host', () => {
+  it('includes time beyond the lease and carries over to new keys on the host', () => {
     lease(0)
     fail(0, 4 * HOUR_MS)
     bench.peer = 'd'
@@ -60,7 +60,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     expect(bench.sent.at(-1)?.noBid?.reason?.code).toBe('CREDIT_LIMIT')
   })
 
-  it('does not count for new coordinators of its host while it has paid for more', () => {
+  it("is not charged to the host's new keys while payments outweigh it", () => {
     const { records, earnings } = bench.state
     const record = recordOf(bench.state, bench.peer)
     const amount = 100n * UNITS_PER_BYC
@@ -75,7 +75,7 @@ describe('work of which a coordinator sees no result, but all that the app print
     expect(lease(0)?.decline).toBeUndefined()
   })
 
-  it('does not count where the owner took the machine back', () => {
+  it('is not charged when the owner reclaims the machine', () => {
     lease(0)
     fail(0, HOUR_MS, { code: 'CANCELLED', givenBack: reason('OWNER_PAUSED', '') })
     expect(bench.account).toMatchObject({ limit: '1' })

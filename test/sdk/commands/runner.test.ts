@@ -48,14 +48,14 @@ async function commandsOn(names: readonly string[], words: readonly string[]): P
 }
 
 interface Ran {
-  /** output files with their content, by chunk */
+  /** Output files and their content, by chunk. */
   readonly files: Readonly<Record<string, string>>[]
   readonly printed: string[]
   readonly errors: string[]
   readonly exitCodes: number[]
 }
 
-/** Runs commands as a worker does, but for the sandbox. */
+/** Runs commands as a worker does, without the sandbox. */
 async function runCommands(
   commands: readonly IsolatedCommand[],
   { size = 100, base = [], ...settings }: { size?: number; base?: readonly string[] } & Partial<RunSettings> = {}
@@ -102,7 +102,7 @@ async function runCommands(
 }
 
 async function* once(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
-  // marks must be found where they are broken, too
+  // Split the stream so that delimiters span reads.
   for (let at = 0; at < bytes.length; at += 7) yield bytes.subarray(at, at + 7)
 }
 
@@ -122,14 +122,14 @@ async function contents(folder: string): Promise<Record<string, string>> {
   return found
 }
 
-describe('the runner of commands', () => {
-  it.each(['out', 'err'])('has no result where a full disk cuts off its copy of %s', async stream => {
+describe('the command runner', () => {
+  it.each(['out', 'err'])('fails when a full disk truncates its copy of %s', async stream => {
     await own('a.txt', 'a')
     await own('bin/tee', `#!/bin/sh\ncase $2 in */${stream}) cat; exit 1 ;; esac\ncat >>"$2"\n`, 0o755)
     await expect(runCommands(await commandsOn(['a.txt'], ['cat', '{}']))).rejects.toMatchObject({ code: 1 })
   })
 
-  it('gives no command bytes of the next file when its own has become shorter', async () => {
+  it('fails on a shrunken input instead of leaking bytes of the next file', async () => {
     await own('inbox/a.txt', 'theirs')
     await own('private/b.txt', 'secret')
     const commands = await commandsOn(['*/*.txt'], ['cat', '{}'])
@@ -137,7 +137,7 @@ describe('the runner of commands', () => {
     await expect(runCommands(commands)).rejects.toThrow('inbox/a.txt had 6 bytes, and has only 1 now')
   })
 
-  it('gives each command its file, and takes what the commands leave', async () => {
+  it('gives each command its input and collects its outputs', async () => {
     for (const name of ['in/a b.txt', "in/it's.txt", 'in/ü🌙.txt', '-n.txt']) await own(name, `content of ${name}`)
     const commands = await commandsOn(['in/*', '-n.txt'], ['cp', '{}', '{/.}.copy'])
     for (const size of [1, 100]) {
@@ -152,7 +152,7 @@ describe('the runner of commands', () => {
     }
   })
 
-  it('brings back files whose names cannot travel', async () => {
+  it('returns files whose names are not valid result paths', async () => {
     await own('two\nlines\\.txt', 'x')
     const { files } = await runCommands(await commandsOn(['*.txt'], ['cp', '{}', '{.}.copy']))
     const [first = {}] = files
@@ -161,7 +161,7 @@ describe('the runner of commands', () => {
     expect(first[name.replace(/name$/, 'file')]).toBe('x')
   })
 
-  it('keeps what a command printed to the byte, and how it ended', async () => {
+  it('captures exact output and exit codes', async () => {
     const commands = await commandsOn([], []).then(() =>
       ["printf 'no newline'", 'echo a; echo b >&2; exit 3', 'true', 'kill -9 $$'].map((line, i) => ({
         seq: i + 1,
@@ -177,7 +177,7 @@ describe('the runner of commands', () => {
       })
   })
 
-  it('returns an input only when it was changed, and runs programs of the user', async () => {
+  it("runs the user's programs and returns only modified inputs", async () => {
     await own('a.txt', 'a')
     await own('b.txt', 'b')
     await own('tool/change.sh', '#!/bin/sh\n[ "$1" = a.txt ] || echo "$GREETING" >>"$1"\n', 0o755)
@@ -200,7 +200,7 @@ describe('the runner of commands', () => {
     expect(await runCommands(failsOnce, { tries: 3 })).toMatchObject({ exitCodes: [0], files: [{ t: '2\n3\n' }] })
   })
 
-  it('returns an input whose content changed, whatever its date is', async () => {
+  it('returns a modified input regardless of its mtime', async () => {
     await own('a', 'old')
     const { files } = await runCommands(await commandsOn(['a'], ['printf new >b; touch -r {} b; mv b {}']))
     expect(files).toEqual([{ a: 'new' }])
@@ -216,7 +216,7 @@ describe('the runner of commands', () => {
     expect(files).toEqual([{ 'out/0': '>one', 'out/1': '>two' }])
   })
 
-  it('ends a slow command and its children without timeout(1) or pgrep', async () => {
+  it('kills a slow command and its children without timeout(1) or pgrep', async () => {
     for (const name of ['timeout', 'pgrep']) await own(`bin/${name}`, '#!/bin/sh\nexit 127\n', 0o755)
     expect(await runCommands([line('sleep 600 | cat; true')], { timeoutS: 0.2 })).toMatchObject({ exitCodes: [124] })
     const quick = await runCommands([line('echo a; exit 3')], { timeoutS: 600 })
@@ -224,7 +224,7 @@ describe('the runner of commands', () => {
   })
 })
 
-it('cuts by count and by bytes', () => {
+it('splits commands into chunks by count and size', () => {
   const command = (seq: number, path: string, hostPath: string, size: number): IsolatedCommand => ({
     seq,
     words: [],
@@ -240,6 +240,6 @@ it('cuts by count and by bytes', () => {
       5
     )
   ).toEqual([1, 1, 1, 1, 1])
-  // one file for many commands travels once
+  // A file shared by several commands is sent once.
   expect(cutCommands([command(1, 'x', '/x', 9e6), command(2, 'x', '/x', 9e6)], () => 5)[0]?.parts).toHaveLength(1)
 })

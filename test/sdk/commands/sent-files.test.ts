@@ -30,7 +30,7 @@ it.each([
   ['work/.env', 'in/a', 'work', 'in/a'],
   ['work/.secrets', 'in', 'work', 'in/a'],
   ['work/.keys', '.', 'work', 'input/a'],
-  // the short name of .env on a Windows disk
+  // The 8.3 short name of .env on a Windows file system.
   ['work/b', 'ENV~1', 'work', 'b']
 ])('with %s -> %s, in %s, untrusted workers do not get %s', async (link, target, directory, glob) => {
   const { files, cwd } = await matches(link, target, directory, glob)

@@ -5,7 +5,7 @@ import { namedPaths } from '../../../src/sdk/template/named-paths.ts'
 
 const CWD = '/project'
 
-/** @param place where the input is, from the current folder */
+/** @param place the input's location, relative to the working directory */
 function named(words: readonly string[], path: string, place = path): readonly string[] {
   const file = { path, hostPath: resolve(CWD, place), size: 0, modifiedMs: 0, isExecutable: false }
   return namedPaths({ words }, { seq: 1, values: [new FileFinder(CWD, true).input({ text: path, file })] })
@@ -14,7 +14,7 @@ function named(words: readonly string[], path: string, place = path): readonly s
 const COMMANDS = [['wc', '{}', '{.}'], ['wc {} {.}'], ['sh', '-c', 'wc "{}" {.}']]
 
 it.each(['out/a=json.py', 'out/a json.py b', 'out/a;json.py.txt', 'out/a" json.py "', 'out/a\u00a0json.py'])(
-  'no part of the name %j, which others may have chosen, names another file',
+  'does not split the untrusted file name %j into other paths',
   path => {
     for (const words of COMMANDS) {
       expect(named(words, path)).toContain(path)
@@ -23,12 +23,12 @@ it.each(['out/a=json.py', 'out/a json.py b', 'out/a;json.py.txt', 'out/a" json.p
   }
 )
 
-it('an input from another folder names no file in this one', () => {
+it('does not confuse an outside input with a local file of the same name', () => {
   for (const words of [...COMMANDS, ['wc', './{}'], ['wc', '--file={}']])
     expect(named(words, 'json.py', '../out/json.py')).not.toContain('json.py')
 })
 
-it.each(['', '../elsewhere/'])('what a command makes of the name of an input in %j is named', folder => {
+it.each(['', '../elsewhere/'])('includes paths derived from an input in %j', folder => {
   const path = "in/it's 1=ä😀.jpg"
   const outputs = ['{/}', '{.}.webp', 'small/{}', '{//}/list.txt', '--out={/.}.txt']
   const [at, name] = [folder === '' ? 'in' : 'from-outside/in', "it's 1=ä😀"]
@@ -37,7 +37,7 @@ it.each(['', '../elsewhere/'])('what a command makes of the name of an input in 
     expect(named(words, path, folder + path)).toEqual(expect.arrayContaining(paths))
 })
 
-it('a value that is no file may be an option, or a line for a shell', () => {
+it('finds paths in values that are options or shell lines', () => {
   const values = [{ text: '--out=a.txt' }, { text: 'date >b.txt' }]
   expect(namedPaths({ words: ['tool', '{}'] }, { seq: 1, values })).toEqual(expect.arrayContaining(['a.txt', 'b.txt']))
 })

@@ -38,7 +38,7 @@ describe('replacement strings', () => {
     expect(filled(['x', '{first name}', '{picture/.}', '{other}'], row)).toEqual(['x', 'Ada', 'x', '{other}'])
   })
 
-  it("are no variables and no code, whatever a stranger's table calls its columns", () => {
+  it('do not let untrusted column names capture variables or code', () => {
     const row = { ...args('(evil)', 'evil', '5'), names: ['HOME', 'print $1', 'Größe (m)'] }
     for (const word of ['"${HOME}"', '"${1}"', '"\\\\${HOME}"', '{print $1}']) {
       expect(filled(['x', word], row)).toEqual(['x', word])
@@ -47,21 +47,21 @@ describe('replacement strings', () => {
     expect(filled(['echo {Größe (m)} "\\${3}"'], row)[2]).toBe('echo 5 "\\$5"')
   })
 
-  it('are taken behind a "$" where they name no variable', () => {
+  it('are replaced after a "$" unless they name a variable', () => {
     expect(filled(["awk '{print ${}}' a"], args('2'))[2]).toBe("awk '{print $2}' a")
   })
 
-  it('take no column in the place of a value of the same name', () => {
+  it('reject an ambiguous column name', () => {
     const row = { ...args('evil', 'gzip'), names: ['tool', 'tool'] }
     expect(() => filled(['{tool}', 'a'], row)).toThrow('several values are named tool')
     expect(filled(['{2}', 'a'], row)).toEqual(['gzip', 'a'])
   })
 
-  it('stay words of their own where they stand alone, and are joined within a word', () => {
+  it('expand to separate arguments alone, and are joined inside an argument', () => {
     expect(filled(['x', '{}', '-{}-'], args('a b', 'c'))).toEqual(['x', 'a b', 'c', '-a b c-'])
   })
 
-  it('never make an option of a file name, and leave values as they are', () => {
+  it('prevent option injection by file names, and leave plain values unchanged', () => {
     expect(filled(['x', '{}', '{.}.png', '--in={}'], args(file('-rf.jpg')))).toEqual([
       'x',
       './-rf.jpg',
@@ -71,7 +71,7 @@ describe('replacement strings', () => {
     expect(filled(['x', '{}'], args('-1'))).toEqual(['x', '-1'])
   })
 
-  it('may be another text for the whole input', () => {
+  it('support a custom placeholder', () => {
     expect(filled(['x', ',,.txt', '{}'], args('a'), ',,')).toEqual(['x', 'a.txt', '{}'])
   })
 
@@ -100,7 +100,7 @@ const HARD = [
   '~'
 ]
 
-it('a shell reads every value back as it was', () => {
+it('quoted values round-trip through a shell', () => {
   for (const hard of HARD) {
     const [, , line = ''] = filled(["printf '%s\\0' {} x{}"], args(hard))
     expect(execFileSync('sh', ['-c', line], { encoding: 'utf8' }).split('\0')).toEqual([hard, `x${hard}`, ''])
@@ -112,7 +112,7 @@ it.each([
   '"$(printf %s {})" "$(printf %s "{}")" "x$(printf %s \'{}\')"',
   '"`printf %s {}`" "`printf %s \'{}\'`" x"`printf %s "{}"`"',
   `"$(# it's\nprintf %s "{}")" {} "x"\\\n{} # don't`
-])('values stay what they are in the quotes of a shell line: %s', words => {
+])('preserves values inside shell quotes: %s', words => {
   for (const hard of HARD) {
     const [, , line = ''] = filled([`printf '%s\\0' ${words}`], args(hard))
     const printed = execFileSync('bash', ['-c', line], { encoding: 'utf8' }).split('\0')
@@ -163,7 +163,7 @@ it.each([
   'echo `echo "\\$(echo {})"`',
   'echo "$\\\n(echo {})"',
   "cat <<E\n\tE\nit's\nE\necho {}"
-])('no value runs anything where its quotes mean something else: %s', words => {
+])('prevents shell injection in an unusual quoting context: %s', words => {
   const run = 'printf RU >&3; printf N >&3'
   for (const hard of [
     `$(${run})`,
@@ -182,7 +182,7 @@ it.each([
   }
 })
 
-it('a value that could run is a variable, but where the line has no quotes to be wrong about', () => {
+it('passes metacharacters through a variable if the line contains quotes', () => {
   expect(filled(['wc {} | sort'], args('a (1)'))[2]).toBe("wc 'a (1)' | sort")
   expect(filled(['grep "x" {}'], args('für dich'))[2]).toBe(`grep "x" 'für dich'`)
   expect(filled(['grep "x" {}'], args('a (1)'))[2]).toBe(`export MAP_1='a (1)'; grep "x" "\${MAP_1}"`)
@@ -194,19 +194,19 @@ it.each([
   'sh <<E\nprintf %s {}\nE',
   'sh <<E\nprintf %s "{}"\nE',
   "sh <<'E'\nprintf %s {}\nE"
-])('values stay what they are in %s', words => {
+])('preserves values in %s', words => {
   for (const hard of HARD)
     expect(execFileSync('bash', ['-c', filled([words], args(hard))[2] ?? ''], { encoding: 'utf8' })).toBe(hard)
 })
 
-it.each(['echo >& {}.log', 'echo >&"my logs/{}"'])('bash gets no value to expand a second time: %s', words => {
+it.each(['echo >& {}.log', 'echo >&"my logs/{}"'])('rejects a value that bash would expand twice: %s', words => {
   expect(() => filled([words], args('$(id)'))).toThrow('could run the value')
   expect(filled([words], args('a b'))[2]).toContain('a b')
   expect(filled([words.replace('>&', '&>')], args('$(id)'))[2]).toContain('(id)')
 })
 
 it.each(['echo $(( (1) + {} ))', 'echo "$(("{}"))"', '(( {} ))', 'echo $[{}]', 'echo ${X:{}}', 'echo "x"; X[{}]=1'])(
-  'nor one to calculate with that is no number: %s',
+  'rejects injection into an arithmetic context: %s',
   words => {
     expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
     expect(filled([words], args('-2'))[2]).toContain('-2')
@@ -215,7 +215,7 @@ it.each(['echo $(( (1) + {} ))', 'echo "$(("{}"))"', '(( {} ))', 'echo $[{}]', '
 )
 
 it.each(['echo $[X[0]+{}]', 'echo ${X:${Y}+{}}', 'echo ${X[${Y[0]}+{}]}', 'X[1+{}]=1', 'X[Y[0]+{}]=1'])(
-  'nor behind other brackets there: %s',
+  'rejects arithmetic injection within nested brackets: %s',
   words => {
     expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
     expect(filled([words], args('2'))[2]).toContain('+2')
@@ -223,7 +223,7 @@ it.each(['echo $[X[0]+{}]', 'echo ${X:${Y}+{}}', 'echo ${X[${Y[0]}+{}]}', 'X[1+{
 )
 
 it.each(['echo ${@:{}}', 'X=([{}]=1)', 'X+=(a [{}]=1)', 'X[ {} ]=1'])(
-  'nor in the other forms of an index: %s',
+  'rejects arithmetic injection in offsets and array indices: %s',
   words => {
     expect(() => filled([words], args('a[$(id)]'))).toThrow('could run the value')
     expect(filled(['X=(a b); Y=$([ -f {} ]) && [ -f {} ]'], args('a (1)'))[2]).toContain('MAP_2')
@@ -231,7 +231,7 @@ it.each(['echo ${@:{}}', 'X=([{}]=1)', 'X+=(a [{}]=1)', 'X[ {} ]=1'])(
 )
 
 it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}}', 'echo {1}; X[{2}]=1'])(
-  'nor the name of a variable there, which may hold another value: %s',
+  'rejects indirect arithmetic injection through a variable name: %s',
   words => {
     for (const name of ['MAP_1', '_', '1+MAP_1'])
       expect(() => filled([words], args('a[$(id)]', name))).toThrow('could run the value')
@@ -240,41 +240,44 @@ it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}
   }
 )
 
-it('no value ends a text, whose further lines would run', () => {
+it('rejects a value that would terminate a here-document', () => {
   const words = ['cat <<EOF\n{1}\n{2}\nEOF']
   expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the text')
   expect(filled(words, args('EOFS', 'id'))[2]).toBe('cat <<EOF\nEOFS\nid\nEOF')
 })
 
-it('nor one within a command in brackets, which bash ends at a line that begins with its word', () => {
+it('rejects a value that starts with the here-document delimiter inside a command substitution', () => {
   const words = ["m=$(cat <<'EOF'\nHere's the title:\n{}\nEOF\n)"]
   expect(() => filled(words, args('EOF id #)'))).toThrow('would end the text')
   expect(filled(words, args('Title (new)'))[2]).toContain('\nTitle (new)\n')
 })
 
-it('a file name in quotes does not look like an option either', () => {
+it('prevents option injection by a quoted file name', () => {
   expect(filled([`rm '{}' "{}" "a "{}`], args(file('-rf')))[2]).toBe(`rm './-rf' "./-rf" "a "-rf`)
 })
 
-it.each(['@9.c', '+!date', '|date', ' |date'])('nor does %s, which gcc, vim or perl would obey', name => {
-  expect(filled(['x', '{}', '{/}'], args(file(name)))).toEqual(['x', `./${name}`, `./${name}`])
-  expect(execFileSync('sh', filled(['printf %s {}'], args(file(name))).slice(1), { encoding: 'utf8' })).toBe(
-    `./${name}`
-  )
-  expect(filled(['x', '{}'], args(name))).toEqual(['x', name])
-})
+it.each(['@9.c', '+!date', '|date', ' |date'])(
+  'prefixes the file name %s, which gcc, vim or perl would interpret',
+  name => {
+    expect(filled(['x', '{}', '{/}'], args(file(name)))).toEqual(['x', `./${name}`, `./${name}`])
+    expect(execFileSync('sh', filled(['printf %s {}'], args(file(name))).slice(1), { encoding: 'utf8' })).toBe(
+      `./${name}`
+    )
+    expect(filled(['x', '{}'], args(name))).toEqual(['x', name])
+  }
+)
 
-it('nor one that a line keeps in a variable, or that is the second of several', () => {
+it('prevents option injection in assignments and by later values', () => {
   expect(filled(['f={}; g="{}"; rm --in={}'], args(file('-rf')))[2]).toBe('f=./-rf; g="./-rf"; rm --in=-rf')
   expect(filled(['rm ./{}'], args(file('a'), file('-rf')))[2]).toBe('rm ./a ./-rf')
 })
 
-it('a command that is shown can be pasted into a shell', () => {
+it('displays commands in a form that can be pasted into a shell', () => {
   const words = ['printf', '%s\\0', ...HARD]
   expect(execFileSync('sh', ['-c', commandText(words)], { encoding: 'utf8' }).split('\0')).toEqual([...HARD, ''])
 })
 
-it("no backslash keeps quotes open in fish: commands to paste have parameters of a stranger's app", () => {
+it('quotes backslashes in untrusted parameters safely for fish', () => {
   expect(quoted("\\'; echo ran #")).toBe(String.raw`''\\''\''; echo ran #'`)
   expect(quoted('a\\')).toBe(String.raw`'a'\\''`)
   expect(quoted('%s\\n')).toBe(String.raw`'%s\n'`)

@@ -5,11 +5,10 @@ import { join } from 'node:path'
 import { Level } from 'level'
 
 /**
- * A process that works on a data folder and ends itself with SIGKILL before its
- * n-th step: a call that changes files, or one of the database. An append it
- * dies in has written half.
+ * Works on a data directory and SIGKILLs itself before the Nth file system or database call. An interrupted write is
+ * torn in half.
  *
- *     mortal.ts repair|write DIR N
+ * Usage: mortal.ts repair|write DIR N
  */
 const [, , work = '', dir = '', at = '0'] = process.argv
 let left = Number(at)
@@ -20,7 +19,7 @@ function step(half?: () => void): void {
   process.kill(process.pid, 'SIGKILL')
 }
 
-/** Counts calls of a method as steps. */
+/** Makes each call of a method a crash point. */
 function mortal(owner: object, name: string, half?: (self: unknown, args: readonly unknown[]) => void): void {
   const methods = owner as Record<string, (...args: unknown[]) => unknown>
   const original = methods[name]

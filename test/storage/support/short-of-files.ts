@@ -1,4 +1,4 @@
-// Writes while this process has used up its files, and frees those once the store has said that it waits.
+// Writes with all file descriptors exhausted, and frees them once the store logs that it is waiting.
 import { createHash, randomBytes } from 'node:crypto'
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ function takeAllFiles(): void {
   try {
     for (;;) taken.push(openSync('/dev/null', 'r'))
   } catch {
-    // all are taken
+    // No descriptors are left.
   }
 }
 
@@ -55,17 +55,17 @@ async function open() {
   }
 }
 
-// the next start makes a table of it, so there is something to compact
+// Reopening flushes this to a table, so there is something to compact.
 const before = await open()
 await before.put('first')
 await before.close()
 const during = await open()
-// the first line opens files
+// The first log line opens descriptors.
 console.log('begins')
 for (const value of values) {
-  // again each time, as LevelDB closes some of its own
+  // Repeat each time, since LevelDB closes some of its own.
   if (!hasWaited) takeAllFiles()
-  // after an error there, LevelDB takes no write until it is opened again
+  // After a compaction error, LevelDB rejects writes until reopened.
   if (!hasWaited) await during.compact?.()
   await during.put(value)
 }

@@ -9,14 +9,14 @@ const ALL: Admitted = { tasks: 4, memoryMiB: 4096, suspended: false, release: fa
 
 const wasm = (memoryMiB: number) => ({ platform: 'wasm', memoryMiB })
 
-describe('what an owner admits', () => {
-  it('lets content come to its end that uses up a quota on its way', () => {
+describe('Admission', () => {
+  it('finishes a download that exhausts the quota midway', () => {
     const pass = new Admission(4, ALL).prepare()
     pass.withdraw(reason('DISK_QUOTA', 'an image is here packed and unpacked'))
     expect(pass.givesUp.aborted).toBe(false)
   })
 
-  it('ends a task with its own signal, which is no reason of the owner', () => {
+  it("aborts on the task's own signal without an owner reason", () => {
     const [admission, recall] = [new Admission(4, ALL), new AbortController()]
     const passes = [admission.prepare(recall.signal), admission.enter(wasm(1), recall.signal)]
     recall.abort('recalled')
@@ -28,13 +28,13 @@ describe('what an owner admits', () => {
     expect(getEventListeners(recall.signal, 'abort')).toEqual([])
   })
 
-  it('is decided by the sandboxes as long as they may use all their slots', () => {
+  it('defers to the sandboxes while all slots are allowed', () => {
     const admission = new Admission(4, ALL)
     const passes = Array.from({ length: 20 }, () => admission.enter(wasm(512)))
     expect(passes.every(({ gate }) => gate.isOpen)).toBe(true)
   })
 
-  it('goes on with the oldest when less may run, and with the next when one has ended', () => {
+  it('keeps the oldest tasks running when the limit drops', () => {
     const admission = new Admission(4, ALL)
     const passes = Array.from({ length: 4 }, () => admission.enter(wasm(512)))
     admission.set({ ...ALL, tasks: 2 })
@@ -45,13 +45,13 @@ describe('what an owner admits', () => {
     expect(passes.every(({ gate }) => gate.isOpen)).toBe(true)
   })
 
-  it('never exceeds the memory that is lent', () => {
+  it('never exceeds the memory limit', () => {
     const admission = new Admission(4, { ...ALL, memoryMiB: 1500 })
     const passes = [1000, 1000, 500].map(memory => admission.enter(wasm(memory)))
     expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, false, true])
   })
 
-  it('lets an older task wait for the memory of one that runs, and no more overtake it then', () => {
+  it('stops backfilling once the oldest task is waiting for memory', () => {
     const admission = new Admission(4, ALL)
     const [small, large, running] = [512, 4096, 3072].map(memory => admission.enter(wasm(memory)))
     small?.leave()
@@ -67,7 +67,7 @@ describe('what an owner admits', () => {
     for (const { leave } of passes) leave()
   })
 
-  it('begins no task in the memory that a suspended one still has', () => {
+  it('counts the memory of suspended tasks', () => {
     const admission = new Admission(4, ALL)
     const [large, waiting] = [admission.enter(wasm(4096)), admission.enter(wasm(2048))]
     admission.set({ ...ALL, memoryMiB: 2048 })
@@ -77,7 +77,7 @@ describe('what an owner admits', () => {
     expect([waiting.gate.isOpen, late.gate.isOpen]).toEqual([true, false])
   })
 
-  it('suspends no task that runs for older ones that still wait for its sandbox', () => {
+  it('does not suspend a running task for older ones queued in its sandbox', () => {
     const admission = new Admission(2, { ...ALL, tasks: 2 })
     const [first, older, waiting, running] = [3584, 2048, 2048, 512].map(memory => admission.enter(wasm(memory)))
     first?.leave()
@@ -98,14 +98,14 @@ describe('what an owner admits', () => {
     for (const { leave } of passes) leave()
   })
 
-  it('gives back at once what needs more memory than is lent: it would keep its place from others without end', () => {
+  it('immediately releases a task that exceeds the memory limit', () => {
     const admission = new Admission(4, { ...ALL, memoryMiB: 1500 })
     const [tooLarge, other] = [admission.enter(wasm(1600)), admission.enter(wasm(1000))]
     expect([tooLarge.givesUp.aborted, other.givesUp.aborted, other.gate.isOpen]).toEqual([true, false, true])
     expect(tooLarge.why()).toMatchObject({ code: 'MACHINE_IN_USE' })
   })
 
-  it('is not multiplied by the platforms: the sandboxes of each would run as many tasks', () => {
+  it('shares its limit across platforms', () => {
     const admission = new Admission(4, ALL)
     const passes = ['wasm', 'python-wasm', 'docker'].flatMap(platform =>
       Array.from({ length: 4 }, () => admission.enter({ memoryMiB: 1024, platform }))
@@ -113,7 +113,7 @@ describe('what an owner admits', () => {
     expect(passes.filter(({ gate }) => gate.isOpen)).toHaveLength(4)
   })
 
-  it('never exceeds the cores that are lent, however many a task asks for', () => {
+  it('never exceeds the core limit', () => {
     const admission = new Admission(4, { ...ALL, cores: 7.2 })
     const passes = [undefined, undefined, 4, 8].map(cores =>
       admission.enter({ memoryMiB: 1, platform: 'docker', cores })
@@ -122,12 +122,12 @@ describe('what an owner admits', () => {
     expect(used()).toEqual([1.8, 1.8, false, false])
     passes.shift()?.leave()
     expect(used()).toEqual([1.8, 4, false])
-    // the machine is in use
+    // The owner starts using the machine.
     admission.set({ ...ALL, cores: 4 })
     expect(used()).toEqual([1, false, false])
   })
 
-  it('has no GPU while its owner wants it, also where a task has it already', () => {
+  it('suspends or releases GPU tasks when the owner reclaims the GPU', () => {
     const admission = new Admission(4, ALL, 60_000)
     const [begun, other] = [admission.enter({ ...wasm(1), hasGpus: true }), admission.enter(wasm(1))]
     admission.set({ ...ALL, gpus: false })
@@ -140,7 +140,7 @@ describe('what an owner admits', () => {
     begun.leave()
   })
 
-  it('tells of each change once, until nobody listens', () => {
+  it('notifies once per change until unsubscribed', () => {
     const admission = new Admission(1, ALL)
     const pass = admission.enter(wasm(1))
     const told: boolean[] = []
@@ -155,7 +155,7 @@ describe('what an owner admits', () => {
     expect(told).toEqual([false, true])
   })
 
-  it('gives back what it has held for long, and at once when memory is asked for', async () => {
+  it('releases a suspended task after a timeout, or immediately on request', async () => {
     const slowly = new Admission(1, ALL, 20)
     const pass = slowly.enter(wasm(1))
     slowly.set({ ...ALL, suspended: true })
@@ -178,7 +178,7 @@ describe('what an owner admits', () => {
       vi.useRealTimers()
     })
 
-    it('gives back what was held for long in all, however often it went on between: its coordinator would think it broken', () => {
+    it('accumulates suspended time across resumes', () => {
       const admission = new Admission(1, ALL, 60_000)
       const pass = admission.enter(wasm(1))
       for (let i = 0; i < 2; i++) {
@@ -193,7 +193,7 @@ describe('what an owner admits', () => {
       expect(pass.givesUp.aborted).toBe(true)
     })
 
-    it('lets tasks run for a share of the time, and tells them whenever that changes', () => {
+    it('duty-cycles tasks and notifies them of each change', () => {
       const admission = new Admission(1, { ...ALL, tasks: 1, runShare: 0.2 }, 60_000)
       const { gate, givesUp } = admission.enter(wasm(1))
       let [told, openMs] = [gate.isOpen, 0]
@@ -211,10 +211,10 @@ describe('what an owner admits', () => {
       expect(vi.getTimerCount()).toBe(0)
     })
 
-    /** What a task gets on average that keeps so many threads busy whenever it may run. */
+    /** Average cores used by tasks that keep `threads` threads busy whenever allowed. */
     function coresTaken(admission: Admission, threads: number, platform = 'wasm'): number {
       let takenMs = 0
-      // none of its short tasks takes much
+      // Each short task uses little CPU by itself.
       for (let ms = 0; ms < 200_000; ms += 100) {
         const { gate, onCpu, leave } = admission.enter({ platform, memoryMiB: 1 })
         const cpuMs = gate.isOpen ? threads * 100 : 0
@@ -226,7 +226,7 @@ describe('what an owner admits', () => {
       return takenMs / 200_000
     }
 
-    it('lets runners rest that take far more cores than are lent, and no others', () => {
+    it('throttles only runners far above the core limit', () => {
       const lending = (cores: number): Admission => new Admission(4, { ...ALL, tasks: 2, cores })
       expect(coresTaken(lending(2), 5)).toBeCloseTo(2.5, 1)
       expect(coresTaken(lending(2), 2.4)).toBe(2.4)
@@ -237,13 +237,13 @@ describe('what an owner admits', () => {
       expect(container.gate.isOpen).toBe(true)
     })
 
-    it('lets containers rest that get past their control groups, each with a new one', () => {
+    it('throttles short containers that evade the limit through fresh cgroups', () => {
       const lending = (): Admission => new Admission(4, { ...ALL, tasks: 1, cores: 2 })
       expect(coresTaken(lending(), 16, 'docker')).toBeCloseTo(2.5, 1)
       expect(coresTaken(lending(), 2, 'docker')).toBe(2)
     })
 
-    it('lets none rest whose time a busy node has read late', () => {
+    it('does not throttle because of a late CPU sample', () => {
       const admission = new Admission(2, { ...ALL, tasks: 2, cores: 8 })
       const passes = [1, 2].map(() => admission.enter({ platform: 'docker', memoryMiB: 1 }))
       for (const { onCpu } of passes) onCpu(0)
@@ -252,7 +252,7 @@ describe('what an owner admits', () => {
       expect(passes.map(({ gate }) => gate.isOpen)).toEqual([true, true])
     })
 
-    it('tells a runner when it has to rest, and when it may go on', () => {
+    it('notifies a runner when throttling starts and ends', () => {
       const { gate, onCpu } = new Admission(1, { ...ALL, cores: 1 }).enter(wasm(1))
       const told: boolean[] = []
       gate.onChange(() => void told.push(gate.isOpen))
@@ -262,7 +262,7 @@ describe('what an owner admits', () => {
       expect(told).toEqual([false, true])
     })
 
-    it('blames no older task for what its owner lends less', () => {
+    it('attributes a release to the owner when the limit drops', () => {
       const admission = new Admission(2, ALL, 60_000)
       const [, second] = [admission.enter(wasm(1)), admission.enter(wasm(1))]
       admission.set({ ...ALL, tasks: 1 })
@@ -271,7 +271,7 @@ describe('what an owner admits', () => {
       expect(second.why()).toMatchObject({ code: 'MACHINE_IN_USE' })
     })
 
-    it('lets what has not begun wait its turn for as long as others run', () => {
+    it('does not time out a queued task while others run', () => {
       const admission = new Admission(2, { ...ALL, tasks: 1 }, 60_000)
       const [first, second] = [admission.enter(wasm(1)), admission.enter(wasm(1))]
       vi.advanceTimersByTime(600_000)
@@ -282,7 +282,7 @@ describe('what an owner admits', () => {
   })
 })
 
-it('counts a task with next to no memory as a usual one, as its interpreter can take that much', async () => {
+it('reserves the default memory for a tiny task, to cover its interpreter', async () => {
   const stores = await TwoStores.open()
   onTestFinished(async () => await stores.close())
   const enter = vi.spyOn(stores.admission, 'enter')
@@ -299,7 +299,7 @@ describe('a worker whose owner paused it', () => {
     await stores.close()
   })
 
-  it('begins nothing, and gives the chunk back with the reason and without blame', async () => {
+  it('starts nothing and releases the chunk with a reason, without penalty', async () => {
     stores.admission.set({
       tasks: 2,
       memoryMiB: 2048,
@@ -318,7 +318,7 @@ describe('a worker whose owner paused it', () => {
     expect(stores.tasks).toEqual([])
   })
 
-  it('is not said to have taken the place that an older task took, and the time that was used counts', async () => {
+  it('reports preemption by an older task as BUSY and counts the time used', async () => {
     const [small, large] = [stores.admission.enter(wasm(512)), stores.admission.enter({ ...wasm(512), cores: 2 })]
     onTestFinished(large.leave)
     stores.admission.set({ tasks: 2, cores: 2, memoryMiB: 2048, suspended: false, release: false })
@@ -334,7 +334,7 @@ describe('a worker whose owner paused it', () => {
     expect(result).toMatchObject({ code: 'CANCELLED', givenBack: { code: 'BUSY' }, usage })
   })
 
-  it('takes no content any more after a while, and gives the chunk back in the same way', async () => {
+  it('aborts downloads after a timeout and releases the chunk', async () => {
     const reason = { code: 'OUTSIDE_HOURS', text: 'outside the hours its owner set' } as const
     stores.onFetch = async (_, signal) => {
       stores.admission.set({ tasks: 2, memoryMiB: 2048, suspended: true, release: false, reason })
@@ -345,7 +345,7 @@ describe('a worker whose owner paused it', () => {
     expect(result).toMatchObject({ ok: false, failureClass: 'transport', givenBack: reason })
   })
 
-  it('goes on taking content while only its processor is wanted', () => {
+  it('keeps downloading while suspended only for CPU load', () => {
     vi.useFakeTimers()
     onTestFinished(() => void vi.useRealTimers())
     const admission = new Admission(1, ALL)

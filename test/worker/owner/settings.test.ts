@@ -11,7 +11,7 @@ const allowed = (settings: object, some: Partial<Conditions> = {}, now = NOON, b
   allowanceOf(rulesOf(settings), CAPACITY, seen(some), undefined, now, before)
 
 describe("an owner's settings", () => {
-  it('take the rest from their profile', () => {
+  it("default to the profile's values", () => {
     for (const profile of PROFILES) expect(rulesOf({ profile })).toEqual(PROFILE_RULES[profile])
     expect(rulesOf({ inUse: { cpu: 20 } })).toEqual({ ...PROFILE_RULES.desktop, inUse: { cpu: 20, memory: 50 } })
   })
@@ -23,7 +23,7 @@ describe("an owner's settings", () => {
     [{ pauseAbove: 10, inUseAbove: 20 }, 'pauseAbove', 'inUseAbove'],
     [{ coordinators: { allow: ['a'], deny: ['a'] } }, 'coordinators.allow', 'coordinators.deny'],
     [{ images: { allow: ['x*', 'y'], deny: ['y'] } }, 'images.allow', 'images.deny']
-  ])('are refused where two contradict each other, and both are named: %j', (settings, one, other) => {
+  ])('are rejected naming both sides of a contradiction: %j', (settings, one, other) => {
     expect(() => rulesOf(settings)).toThrow(
       expect.objectContaining({
         code: 'NS_E_CONFIG',
@@ -32,13 +32,13 @@ describe("an owner's settings", () => {
     )
   })
 
-  it('that were set are not contradicted by those of the profile, which follow them', () => {
+  it('adjust profile defaults that would contradict them', () => {
     expect(rulesOf({ idle: { cpu: 20 } }).inUse.cpu).toBe(20)
     expect(rulesOf({ inUse: { cpu: 95 } }).idle.cpu).toBe(95)
     expect(rulesOf({ profile: 'nights', inUse: { cpu: 10 } }).whenInUse).toBe('pause')
   })
 
-  it('are refused all at once, in words', () => {
+  it('report all errors in one readable message', () => {
     expect(() => rulesOf({ idelAfter: 5, diskGib: 0.001, inUse: { cpu: 'half' }, schedule: 'nights' })).toThrow(
       [
         'there is no field "idelAfter", did you mean "idleAfter"?',
@@ -66,7 +66,7 @@ describe("an owner's settings", () => {
 })
 
 describe('an allowance', () => {
-  it('is less while the machine is in use, by its input where somebody is logged in', () => {
+  it('shrinks on recent user input', () => {
     expect(allowed({}, { inputIdleMs: 5000 })).toMatchObject({
       tasks: 4,
       memoryMiB: 8192,
@@ -83,12 +83,12 @@ describe('an allowance', () => {
     })
   })
 
-  it('is less while the machine is in use, by its load where nobody is', () => {
+  it('shrinks under load when nobody is logged in', () => {
     expect(allowed({}, { otherLoad: 30 })).toMatchObject({ tasks: 4, inUse: true })
     expect(allowed({}, { otherLoad: 20 })).toMatchObject({ tasks: 7, inUse: false })
   })
 
-  it('says that less than a core is lent, so that tasks take longer', () => {
+  it('reports a slowdown below one core', () => {
     const small = { cores: 2, memoryMiB: 4096, tasks: 1 }
     expect(
       allowanceOf(rulesOf({ inUse: { cpu: 25 } }), small, seen({ inputIdleMs: 0 }), undefined, NOON).reason
@@ -112,18 +112,18 @@ describe('an allowance', () => {
     ['OTHER_LOAD', {}, { otherLoad: 80 }],
     ['MACHINE_IN_USE', { whenInUse: 'pause' }, { inputIdleMs: 100 }],
     ['OUTSIDE_HOURS', { schedule: { timeZone: 'UTC', hours: { wednesday: ['13:00-14:00'] } } }, {}]
-  ])('holds what runs and says why: %s', (code, settings, some) => {
+  ])('suspends running tasks with the reason %s', (code, settings, some) => {
     expect(allowed(settings, some)).toMatchObject({ takesWork: false, suspended: true, reason: { code } })
   })
 
   it.each([
     ['TRAFFIC_QUOTA', { traffic: { gib: 1, days: 30 } }, { trafficBytes: 2 ** 30 }],
     ['DISK_QUOTA', { diskGib: 2 }, { diskBytes: 2 * 2 ** 30 }]
-  ])('takes nothing more, but lets run what runs: %s', (code, settings, some) => {
+  ])('declines new work but lets running tasks finish: %s', (code, settings, some) => {
     expect(allowed(settings, some)).toMatchObject({ takesWork: false, suspended: false, reason: { code } })
   })
 
-  it('does not flicker around the load it pauses above', () => {
+  it('applies hysteresis to the load threshold', () => {
     const paused = allowed({}, { otherLoad: 80 })
     expect(allowed({}, { otherLoad: 70 }, NOON, paused)).toMatchObject({
       suspended: true,
@@ -132,7 +132,7 @@ describe('an allowance', () => {
     expect(allowed({}, { otherLoad: 55 }, NOON, paused)).toMatchObject({ suspended: false })
   })
 
-  it('is nothing while its owner says so, and comes back by itself', () => {
+  it('suspends work until a timed pause expires', () => {
     const pause = { kind: 'pause' as const, until: NOON + 1000, release: true }
     const at = (now: number): Allowance => allowanceOf(rulesOf({}), CAPACITY, NOTHING_SEEN, pause, now)
     expect(at(NOON)).toMatchObject({
@@ -180,7 +180,7 @@ describe('a schedule', () => {
   const nights = { timeZone: 'Europe/Vienna', hours: Object.fromEntries(WEEKDAYS.map(day => [day, ['22:00-06:00']])) }
   const vienna = (text: string): number => Date.parse(text)
 
-  it('goes on past midnight', () => {
+  it('spans midnight', () => {
     expect(scheduleAt(nights, vienna('2026-03-04T23:30:00+01:00'))).toEqual({
       open: true,
       changesAt: vienna('2026-03-05T06:00:00+01:00')
@@ -195,12 +195,12 @@ describe('a schedule', () => {
     })
   })
 
-  it('follows the clock changes of its zone', () => {
+  it('follows daylight saving time', () => {
     expect(scheduleAt(nights, vienna('2026-03-28T23:00:00+01:00')).changesAt).toBe(vienna('2026-03-29T06:00:00+02:00'))
     expect(scheduleAt(nights, vienna('2026-10-24T23:00:00+02:00')).changesAt).toBe(vienna('2026-10-25T06:00:00+01:00'))
   })
 
-  it.each(['02:00-03:00', '02:30-03:15'])('leaves out %s where the clocks skip its start', span => {
+  it.each(['02:00-03:00', '02:30-03:15'])('skips %s when its start falls in a DST gap', span => {
     const early = { timeZone: 'Europe/Vienna', hours: { sunday: [span] } }
     for (const time of ['01:00:00+01:00', '12:00:00+02:00'])
       expect(scheduleAt(early, vienna(`2026-03-29T${time}`))).toEqual({
@@ -209,7 +209,7 @@ describe('a schedule', () => {
       })
   })
 
-  it('joins spans that touch, and knows days without hours', () => {
+  it('merges adjacent spans and handles empty days', () => {
     const weekend = { timeZone: 'UTC', hours: { saturday: ['00:00-24:00'], sunday: ['00:00-24:00'] } }
     expect(scheduleAt(weekend, Date.parse('2026-03-07T10:00:00Z'))).toEqual({
       open: true,
