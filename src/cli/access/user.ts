@@ -36,9 +36,9 @@ interface UserFields {
   readonly monthlyLimit?: string | null
 }
 
-function monthlyLimit(text: string): string | null {
-  if (text === 'none') return null
-  if (BYC_PATTERN.test(text)) return text
+function monthlyLimit(text: string): string {
+  // commander would turn a null into an empty string
+  if (text === 'none' || BYC_PATTERN.test(text)) return text
   throw new InvalidArgumentError('It must be an amount of ByteChips such as 50, or none.')
 }
 
@@ -46,7 +46,7 @@ const fieldsOf = ({ name, email, role, monthlyLimit: limit }: UserFields): UserF
   name,
   email,
   role,
-  monthlyLimit: limit
+  monthlyLimit: limit === 'none' ? null : limit
 })
 
 async function addUser(
