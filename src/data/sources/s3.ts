@@ -16,6 +16,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { turnToParse } from '../../util/breaks.ts'
 import { gather } from '../../util/byte-queue.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
+import { skipBytes } from '../../util/skip-bytes.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { Place } from './locations.ts'
 import { type Connections, SILENCE_MS } from './network-guard.ts'
@@ -246,8 +247,9 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
     },
     async read({ key: Key, version: IfMatch }, start, abortSignal) {
       const query = new GetObjectCommand({ Bucket, Key, IfMatch, ...(start > 0 ? { Range: `bytes=${start}-` } : {}) })
-      const { Body } = await client.send(query, { abortSignal })
-      return Body as Readable
+      const { Body, ContentRange } = await client.send(query, { abortSignal })
+      // an S3-compatible server may ignore the range
+      return skipBytes(Body as Readable, ContentRange === undefined ? start : 0)
     },
     async write(Key, Body, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
