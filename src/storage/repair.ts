@@ -82,8 +82,8 @@ async function build(
       last = batch.position
       batches++
     }
-    // an empty batch, synced, makes all before it durable
-    await level.batch([], { sync: true })
+    // Rewrite the last stamp to sync the log: the library skips an empty batch.
+    await writeStamped(level, [{ writes: [], position: last }], { sync: true })
     return { position: last, batches }
   } catch (error) {
     if (!(error instanceof NightshiftError)) throw syncError(error, dir)
