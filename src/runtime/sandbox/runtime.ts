@@ -103,7 +103,8 @@ async function copyOnce(parts: readonly Part[], folder: string): Promise<void> {
     for (const { from, to } of parts)
       await cp(from, join(beside, to), { recursive: true, filter: path => !UNNEEDED.test(path) })
     await writeFile(join(beside, 'package.json'), '{ "type": "module" }')
-    await rm(folder, { recursive: true, force: true })
+    // another process may have installed its copy meanwhile, and be using it
+    if (existsSync(folder) && !(await isWhole())) await rm(folder, { recursive: true, force: true })
     await rename(beside, folder).catch(async (error: unknown) => {
       if (!(await isWhole())) throw error
     })
