@@ -35,7 +35,7 @@ function daysOf(words: string, text: string): readonly Weekday[] {
   if (names.length === 0) return WEEKDAYS
   return names.flatMap(name => {
     const [first, last] = name.split('-').map(dayOf)
-    if (name in GROUPS) return GROUPS[name] ?? []
+    if (Object.hasOwn(GROUPS, name)) return GROUPS[name] ?? []
     if (first === undefined || (name.includes('-') && last === undefined)) throw unclear(text)
     const [start, end] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last ?? first)]
     // "sat-mon" wraps around the week

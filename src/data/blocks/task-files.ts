@@ -49,7 +49,7 @@ export function chunkFiles<T extends { readonly path: string }>(outputs: readonl
     if (chunk === undefined)
       throw hole(
         `data_${number}.bin is missing among ${chunks.size} chunks, ` +
-          `the last of which is data_${Math.max(...chunks.keys())}.bin`
+          `the last of which is data_${[...chunks.keys()].reduce((a, b) => Math.max(a, b))}.bin`
       )
     return chunk
   })
