@@ -122,7 +122,7 @@ describe('a client of a malicious or broken coordinator', () => {
     })
     await expect(all(client.lines('/v1/computing/jobs/j-a/logs'))).rejects.toMatchObject({
       code: 'NS_E_NO_COORDINATOR',
-      message: expect.stringContaining('broke off') as string
+      message: expect.stringContaining('was interrupted') as string
     })
   })
 })

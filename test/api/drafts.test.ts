@@ -35,7 +35,7 @@ it('does not retry an update of a recreated draft, which would retain every vers
     await api.call('POST', '/v1/computing/jobs', job)
   })
   onTestFinished(() => check.mockRestore())
-  await expect(api.call('PATCH', `${path}/params`, { app: {} })).rejects.toThrow('made anew')
+  await expect(api.call('PATCH', `${path}/params`, { app: {} })).rejects.toThrow('was replaced')
   expect(checks).toBe(1)
 })
 

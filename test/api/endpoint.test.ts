@@ -19,7 +19,7 @@ it('reports an unreadable data directory as a permission error', async () => {
   try {
     await expect(readEndpoint(dir)).rejects.toMatchObject({
       code: 'NS_E_UNAUTHORIZED',
-      message: `you may not read the folder ${dir}`
+      message: `no permission to read ${dir}`
     })
   } finally {
     if (isRoot) process.seteuid?.(0)

@@ -61,9 +61,9 @@ describe('following a job across coordinator restarts', () => {
     const views = await all(followJob('j-a', following))
     expect(views.map(({ state }) => state)).toEqual(['PARTITIONING', 'RUNNING', 'COMPLETED'])
     expect(told).toEqual([
-      expect.stringContaining('away: the coordinator broke off'),
+      expect.stringContaining("away: the coordinator's response was interrupted"),
       'back',
-      expect.stringContaining('away: the coordinator ended its answer'),
+      expect.stringContaining('away: the coordinator closed the event stream'),
       'back'
     ])
   })

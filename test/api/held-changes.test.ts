@@ -62,7 +62,7 @@ it.each([
   const before = await stateOf(api)
   const key = (await api.call('POST', '/v1/auth/api_key', { name: 'a' })) as { apiKey: string; id: string }
   wait.meanwhile = async () => (await api.call('POST', `/v1/auth/api_keys/${key.id}/revoke`, {})) as unknown
-  await expect(api.as(key.apiKey).call('POST', path, await body())).rejects.toThrow('while it waited')
+  await expect(api.as(key.apiKey).call('POST', path, await body())).rejects.toThrow('was revoked while')
   expect(await stateOf(api)).toEqual(before)
 })
 

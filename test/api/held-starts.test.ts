@@ -56,6 +56,6 @@ it.each(['a new job', 'a draft', 'a failed job'])(
       await vi.waitUntil(async () => JSON.stringify(await post('/filter', {})).includes('FAILED'))
       return await post(`/${ID}/retry`, { app: 'slow' })
     }
-    await expect(start()).rejects.toThrow('while it waited')
+    await expect(start()).rejects.toThrow('was revoked while')
   }
 )

@@ -357,12 +357,12 @@ describe('a malicious API client', () => {
   })
 
   it.each([
-    ['an answer without end', endless, 400, 'without end'],
+    ['an answer without end', endless, 400, 'oversized response'],
     ['names of very many folders', deepNames, 413, 'folders'],
     ['long names of many folders', longDeepNames, 413, 'too long names'],
     ['very many documents', documents, 400, 'several documents'],
-    ['very many parts', parts, 400, 'many parts'],
-    ['characters that stand for others', entities, 400, 'many parts'],
+    ['very many parts', parts, 400, 'too many XML tokens'],
+    ['characters that stand for others', entities, 400, 'too many XML tokens'],
     ['a name of many megabytes', longName, 400, 'a very long name']
   ])('cannot exhaust memory through a bucket that sends %s', async (_, listing, status, message) => {
     const bucket = createServer((request, response) => {

@@ -31,7 +31,7 @@ it('rejects an app in which a hidden symlink points to an uploaded file', async 
   const links = { 'app/.env': 'lib/a', 'app/.keys': 'lib', '.env': 'app/lib/a', '.keys': 'app' }
   for (const [name, target] of Object.entries(links)) {
     await symlink(target, join(dir, name))
-    await expect(send(), name).rejects.toThrow('machines of others may get that')
+    await expect(send(), name).rejects.toThrow('untrusted machines may get that')
     for (const allowed of [{ isElsewhere: false }, { withHidden: true }]) await send(allowed)
     await rm(join(dir, name))
   }

@@ -98,7 +98,7 @@ describe('the ByteNite API', () => {
   })
 
   it.each([
-    ['dataSource', { dataSourceDescriptor: 'S3bucket' }, '"S3bucket" is no kind of place for data'],
+    ['dataSource', { dataSourceDescriptor: 'S3bucket' }, '"S3bucket" is not a known storage type'],
     ['dataSource', { dataSourceDescriptor: 's3', params: { bucket: 'a' } }, 's3 needs the parameter "bucketName"'],
     ['dataSource', { dataSourceDescriptor: 'bucket' }, 'the temporary bucket takes results'],
     ['dataDestination', { dataSourceDescriptor: 'url', params: { url: 'https://example.org/' } }, 'cannot be written']

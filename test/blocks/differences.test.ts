@@ -15,14 +15,14 @@ describe('the likely cause of a difference', () => {
     ['memory', '<object at 0x7f00aa11>', '<object at 0x7f00bb22>'],
     ['random identifiers', 'id 123e4567-e89b-12d3-a456-426614174000', 'id 00000000-e89b-12d3-a456-426614174111'],
     ['last digits', '{"sum": 0.30000000000000004}', '{"sum": 0.3}'],
-    ['by chance or measured', '{"x": 17}', '{"x": 4}'],
+    ['random or measured', '{"x": 17}', '{"x": 4}'],
     ['cannot be seen', 'apples', 'pear']
   ])('%s', (expected, a, b) => {
     expect(cause(a, b)).toContain(expected)
   })
 
   it('compares thousands of numbers', () => {
-    expect(cause('1 '.repeat(8000), '2 '.repeat(8000))).toContain('by chance')
+    expect(cause('1 '.repeat(8000), '2 '.repeat(8000))).toContain('random or measured')
   })
 
   it('recognizes archives and does not analyze binary data', () => {

@@ -271,13 +271,13 @@ describe('the files of a block', () => {
   it.each(['template.json', 'requirements.txt', 'image.json'])('reject a %s symlinked from outside', async name => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     await symlink(join(await folder({ 'keys.json': {} }), 'keys.json'), join(dir, name))
-    await expect(readBlock(dir)).rejects.toThrow('leaves its folder')
+    await expect(readBlock(dir)).rejects.toThrow('leaves its directory')
   })
 
   it('reject a symlink into .git', async () => {
     const dir = await folder({ 'manifest.json': PLAIN, '.git/main.py': '' })
     await symlink('.git', join(dir, 'app'))
-    await expect(readBlock(dir)).rejects.toThrow('a link into .git')
+    await expect(readBlock(dir)).rejects.toThrow('a symlink into .git')
   })
 
   it('reject an app directory or schema symlinked from outside', async () => {
@@ -288,7 +288,7 @@ describe('the files of a block', () => {
     for (const dir of apps)
       await expect(readBlock(dir)).rejects.toMatchObject({
         code: 'NS_E_BLOCK_INVALID',
-        message: expect.stringContaining('leaves its folder')
+        message: expect.stringContaining('leaves its directory')
       })
   })
 
@@ -338,7 +338,7 @@ describe('readBlock', () => {
     const theirs = await folder({ 'block/manifest.json': PLAIN })
     await symlink(join(home, 'other'), join(theirs, 'link'))
     await symlink(join(home, 'block/keys'), join(theirs, 'block/app'))
-    await expect(readBlock(`${theirs}/link/../block`)).rejects.toThrow(/leaves its folder/)
+    await expect(readBlock(`${theirs}/link/../block`)).rejects.toThrow(/leaves its directory/)
     // Trust is keyed on this path.
     const plain = await folder({ 'manifest.json': PLAIN, 'app/main.py': '' })
     expect((await readBlock(`${plain}/link/..`)).dir).toBe(plain)

@@ -38,7 +38,7 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
     const words = command.split(' ').map(word => (word === 'OUT' ? join(mine, 'out') : word))
     const { stderr } = await nightshift(...words, '--data', theirs)
     expect(await readFile(join(mine, 'notes'), 'utf8')).toBe('mine')
-    expect(stderr).toContain('is a link')
+    expect(stderr).toContain('is a symlink')
   }
 )
 
@@ -55,7 +55,7 @@ it('allows a symlinked mirror, but not an archive directory with unrelated files
   await mkdir(join(data, 'archive'))
   expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).code).toBe(0)
   await symlink(mine, join(disk, 'mirror', 'archive'))
-  expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toContain('with other files')
+  expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toContain('unrelated files')
   expect(await readdir(mine)).toEqual(['notes'])
 })
 

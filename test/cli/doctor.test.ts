@@ -76,7 +76,7 @@ describe('clock check', () => {
     expect(checkClock([peer('a', 90_000), peer('b', 91_000), peer('c', 0)])).toMatchObject({
       code: 'CLOCK_DRIFT',
       severity: 'warning',
-      text: expect.stringMatching(/1 min 30 s behind the middle of 3 peers/)
+      text: expect.stringMatching(/1 min 30 s behind the median of 3 peers/)
     })
     expect(checkClock([peer('a', -7000)])).toMatchObject({
       code: 'CLOCK_DRIFT',

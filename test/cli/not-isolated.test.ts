@@ -50,7 +50,7 @@ it('requires approval to run an app on an unsandboxed cluster', async () => {
     told = ''
     type('n\n')
     await runCommand(['node', 'nightshift', ...words])
-    expect(told, words.join(' ')).toContain('you do not trust who made')
+    expect(told, words.join(' ')).toContain('was declined')
   }
   // Declares a container, but would run without one.
   const stock = { ...manifest, platform: 'docker', platform_config: { container: 'python:3', allow_wasm: true } }

@@ -93,7 +93,7 @@ describe('determinism check', () => {
       "open(os.environ['TASK_RESULTS_DIR'] + f'/{os.urandom(8).hex()}', 'w')",
       {},
       {},
-      'is there in some runs only'
+      'exists in some runs only'
     ],
     ['randomness with determinism: none', `${OUT}.write(os.urandom(8).hex())`, { determinism: 'none' }, {}, undefined],
     [
@@ -112,14 +112,14 @@ describe('determinism check', () => {
       `${OUT}.write('x')`,
       { determinism: 'fuzzy', comparator: 'like.py' },
       { 'app/like.py': 'import sys\nsys.exit(10)' },
-      'like.py does not find a result like itself'
+      'like.py reports that a result differs from itself'
     ],
     [
       'a comparator that crashes',
       `${OUT}.write('x')`,
       { determinism: 'fuzzy', comparator: 'like.py' },
       { 'app/like.py': '1/0' },
-      'like.py gives no answer'
+      'like.py gives no verdict'
     ],
     [
       'an asymmetric comparator',
@@ -130,7 +130,7 @@ describe('determinism check', () => {
           "import os, sys\na, b = (open(os.environ[d] + '/out.txt').read() for d in ('FIRST_RESULT_DIR', " +
           "'SECOND_RESULT_DIR'))\nsys.exit(0 if a <= b else 10)"
       },
-      'once that they are alike, and once that they are not'
+      'its verdict depends on the order of the two results'
     ],
     [
       'a checker that accepts',

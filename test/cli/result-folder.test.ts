@@ -161,7 +161,7 @@ it('a reused directory holds only the latest result and user files', async () =>
   expect((await readdir(join(dir, 'parts'))).sort()).toEqual(['1.txt', '2.txt'])
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of tuesday')
   expect(told).toContain('1 file of an earlier result removed')
-  expect(told).toContain('not of this job: notes.txt, parts/2.txt')
+  expect(told).toContain('unrelated files: notes.txt, parts/2.txt')
 })
 
 it('a forged record in a result cannot delete user files', async () => {

@@ -77,7 +77,7 @@ describe("reading a node's files", () => {
   it.each([['null'], ['[]'], ['5'], ['{"seq":1}'], ['{']])('rejects a journal with the line %s', async text => {
     await writeFile(join(dir, 'journal'), `${text}\n`)
     expect(await run('ledger', 'verify', join(dir, 'journal'))).toBe(4)
-    expect(printed).toContain('is not a whole journal')
+    expect(printed).toContain('is not a valid journal')
   })
 
   it.each([
@@ -98,6 +98,6 @@ describe("reading a node's files", () => {
     await store.close()
     if (!isWorkers) await writeFile(join(dir, 'wallet.json'), JSON.stringify({ worker: 'w', coordinators: [] }))
     expect(await run('ledger', 'verify', '--data', dir)).toBe(0)
-    expect(printed).toMatch(isWorkers ? /receipts: whole, \S+ BYC of 0 coordinators/ : /journal: {2}whole, 0 entries/)
+    expect(printed).toMatch(isWorkers ? /receipts: intact, \S+ BYC of 0 coordinators/ : /journal: {2}intact, 0 entries/)
   })
 })

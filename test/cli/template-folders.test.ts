@@ -29,7 +29,7 @@ it('requires approval for a template that reaches an outside directory by symlin
   await symlink(mine, join(app, 'cut'))
   type('n\n')
   await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  expect(told).toContain(`names the folder ${await realpath(mine)}`)
+  expect(told).toContain(`references the directory ${await realpath(mine)}`)
 })
 
 it('requires approval for a path relative to the working directory, but not for a built-in name', async () => {

@@ -172,7 +172,7 @@ it('requires approval for outside directories in a pulled or bundled template', 
     type('n\n')
     await expect(prepareJob(TERMINAL, options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
   }
-  for (const name of ['./../mine', app]) expect(told).toContain(`names the folder ${name}`)
+  for (const name of ['./../mine', app]) expect(told).toContain(`references the directory ${name}`)
 })
 
 it('app test requires approval for network access and rejects a symlinked example', async () => {
@@ -194,7 +194,7 @@ it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
     const command = `echo data | '${process.execPath}' '${builtProgram('cli/main.js')}' app test '${app}' --input -`
     const options = { input: 'n\n', encoding: 'utf8', timeout: 20_000 } as const
     const { stdout, status } = spawnSync('script', ['-qec', command, '/dev/null'], options)
-    expect(stdout).toContain('you do not trust who made')
+    expect(stdout).toContain('was declined')
     expect(status).toBe(1)
   }
 )

@@ -424,7 +424,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     const own = await openRig({ egress: true })
     await breakProgram('conntrack')
     await own.close()
-    expect(own.notes).toEqual([expect.stringMatching(/could not be cleared away.*broken/s)])
+    expect(own.notes).toEqual([expect.stringMatching(/could not be removed.*broken/s)])
     expect(fenceRules()).not.toMatch(/nightshift/i)
   })
 })

@@ -102,7 +102,7 @@ describe.runIf(canRun && spawnSync('unshare', [...APART, 'true']).status === 0)(
   const script = `const rig = await (await import('./test/containers/support/engine.ts')).openRig()
     console.log(rig.executor.exposure?.text ?? 'taken')
     await rig.close()`
-  const refusal = SOCKET?.includes('podman') === true ? 'could run on after its task' : 'taken'
+  const refusal = SOCKET?.includes('podman') === true ? 'could outlive its task' : 'taken'
 
   it.each([
     ['run where the node can end them', ['env'], 'taken'],

@@ -70,7 +70,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     await fails(
       'dd if=/dev/zero of=/results/big bs=1M count=4000',
       'OUTPUT_EXCEEDED',
-      /8 MiB|than everything it may write/
+      /8 MiB|than its whole output limit/
     )
     await fails(
       'i=0; while true; do dd if=/dev/zero of=/results/f$i bs=1M count=1 2>/dev/null; i=$((i+1)); done',
@@ -142,7 +142,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
     await fails(
       'cd /results; for i in $(seq 600); do mkdir dddddddddddddddd && cd dddddddddddddddd || exit 0; done',
       'OUTPUT_INVALID',
-      /deeper/
+      /nested too deeply/
     )
   })
 

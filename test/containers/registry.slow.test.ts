@@ -126,7 +126,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
   it('a private image needs credentials, which are sent only to the registry', async () => {
     await closed.push(await marked('private'), 'team/private', '1')
     const name = `${closed.host}/team/private:1`
-    await expect(run(await push(name))).rejects.toThrow(/wants a login/)
+    await expect(run(await push(name))).rejects.toThrow(/authentication is required/)
     await expect(
       run(await push(name, { config: { private_image: true }, credentials: { username: 'me', token: 'wrong' } }))
     ).rejects.toThrow(/login is not accepted/)

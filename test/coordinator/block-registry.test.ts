@@ -20,7 +20,7 @@ it('reuses cached blocks after a tag change', async () => {
 
 it.each([
   ['main.py', 4, 'twice'],
-  ['main.py/inner', 4, 'both as a file and as a folder'],
+  ['main.py/inner', 4, 'both as a file and as a directory'],
   ['large', 2 ** 40, 'bytes']
 ])('rejects a block with an invalid file tree: %s', async (path, size, why) => {
   const bench = await Bench.open()

@@ -130,7 +130,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
 
   it('is rejected if untrusted workers may run it, or if a secret is missing', async () => {
     const app = await pushPython(api, 'app', PYTHON, SECRETS)
-    await expect(submit(app, { trust: 'verified' })).rejects.toThrow(/NS_E_CONFIG.*which strangers could read/)
+    await expect(submit(app, { trust: 'verified' })).rejects.toThrow(/NS_E_CONFIG.*which untrusted workers could read/)
     const other = await pushPython(api, 'app', PYTHON, { config: { secrets: ['none'] } })
     await expect(submit(other)).rejects.toThrow(/NS_E_SECRET.*there is no secret none/)
   })

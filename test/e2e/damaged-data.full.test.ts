@@ -56,7 +56,7 @@ describe('a coordinator with corrupt data', () => {
     )
     expect(await nightshift('ledger', 'verify', '--data', data)).toMatchObject({
       code: 4,
-      stdout: expect.stringMatching(/database: DAMAGED[^]*mirror: {3}whole/) as string
+      stdout: expect.stringMatching(/database: DAMAGED[^]*mirror: {3}intact/) as string
     })
     expect(await kept(), 'nothing was changed').toEqual(before)
 
@@ -99,7 +99,7 @@ describe('a coordinator with corrupt data', () => {
       stdout: expect.stringMatching(/database: DAMAGED[^]*mirror: {3}DAMAGED/) as string
     })
     expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toMatch(
-      /NS_E_DATA_CORRUPT[^]*holds no whole snapshot[^]*from a backup/
+      /NS_E_DATA_CORRUPT[^]*holds no intact snapshot[^]*from a backup/
     )
   }, 180_000)
 })

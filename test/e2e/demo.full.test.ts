@@ -6,5 +6,5 @@ import { expect, it } from 'vitest'
 it('the demo script passes its checks', async () => {
   const script = fileURLToPath(new URL('../../scripts/demo', import.meta.url))
   const { stdout } = await promisify(execFile)('bash', [script])
-  expect(stdout).toContain('Everything is as it should be')
+  expect(stdout).toContain('All checks passed')
 })

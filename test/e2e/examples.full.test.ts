@@ -21,7 +21,7 @@ describe('every example', async () => {
     async name => {
       const { code, stdout, stderr } = await folder.run(['example', 'run', name])
       expect(stdout, stderr).toContain('the result is right')
-      expect(stdout).not.toContain('left out for want of a tool')
+      expect(stdout).not.toContain('skipped because a tool is missing')
       expect(code).toBe(0)
     },
     1_800_000

@@ -24,7 +24,7 @@ it.runIf(process.platform === 'linux')(
       return once(socket, 'connect').catch(() => undefined)
     }
     for (let i = 0; i < 300; i++) await sit()
-    await vi.waitFor(() => expect(coordinator.log()).toContain('short of files'))
+    await vi.waitFor(() => expect(coordinator.log()).toContain('low on file descriptors'))
 
     const worker = await startNode('worker', workerDir, ['--peer', address])
     onTestFinished(async () => await worker.stop())

@@ -73,7 +73,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
     try {
       await (await Api.of(node.dataDir)).call('GET', '/v1/computing/status')
       node.process.kill('SIGTSTP')
-      await vi.waitFor(() => expect(node.log()).toContain('has to watch its apps'))
+      await vi.waitFor(() => expect(node.log()).toContain('cannot suspend a node'))
     } finally {
       node.process.kill('SIGCONT')
       await node.stop()

@@ -32,7 +32,7 @@ describe('ledger integrity', () => {
     await first.stop('SIGKILL')
 
     expect((await nightshift('ledger', 'verify', '--data', data)).stdout).toMatch(
-      /database: whole\nmirror: {3}whole, 1 snapshot, up to batch \d+\njournal: {2}whole, \d+ entries, 1000 BYC issued/
+      /database: intact\nmirror: {3}intact, 1 snapshot, up to batch \d+\njournal: {2}intact, \d+ entries, 1000 BYC/
     )
     await damageLargest(join(data, 'state'), DATABASE_FILES)
     await expect(start('coordinator', 'c')).rejects.toThrow(/NS_E_DATA_CORRUPT[^]*ledger repair/)
@@ -62,7 +62,7 @@ describe('ledger integrity', () => {
     await api.waitFor(id, ended, 60_000)
     const file = join(nodes.dir, 'journal.ndjson')
     await nightshift('ledger', 'export', '--data', data, '--out', file)
-    expect((await nightshift('ledger', 'verify', file)).stdout).toMatch(/is whole: \d+ entries, 1000 BYC issued/)
+    expect((await nightshift('ledger', 'verify', file)).stdout).toMatch(/is intact: \d+ entries, 1000 BYC/)
     const lines = (await readFile(file, 'utf8')).trimEnd().split('\n')
     for (const [what, changed] of [
       ['a missing entry', lines.filter((_, i) => i !== 5)],
@@ -74,7 +74,7 @@ describe('ledger integrity', () => {
       const result = await nightshift('ledger', 'verify', file)
       expect(result, what).toMatchObject({
         code: 4,
-        stdout: expect.stringMatching(/is not a whole journal: (entry|line) \d+/) as string
+        stdout: expect.stringMatching(/is not a valid journal: (entry|line) \d+/) as string
       })
     }
     expect((await nightshift('ledger', 'verify', join(nodes.dir, 'nothing'))).stderr).toMatch(/NS_E_INPUT_UNREADABLE/)
@@ -98,7 +98,7 @@ describe('ledger integrity', () => {
     await nightshift('ledger', 'export', '--data', data, '--since-checkpoint', '--out', tail)
     const expected = (await nightshift('ledger', 'verify', '--data', data)).stdout
     expect(expected).toMatch(
-      /database: in use[^]*archive: {2}whole, 1 file, each twice\njournal: {2}whole, \d+ entries/
+      /database: in use[^]*archive: {2}intact, 1 file, each twice\njournal: {2}intact, \d+ entries/
     )
 
     const verified = await nightshift('ledger', 'verify', whole, '--output', 'json')
@@ -110,7 +110,7 @@ describe('ledger integrity', () => {
     })
     expect((await nightshift('ledger', 'verify', whole, '--checkpoint', known)).code).toBe(0)
     expect((await nightshift('ledger', 'verify', tail)).stdout).toMatch(
-      /is whole: 0 entries from entry \d+ on, 1000 BYC issued/
+      /is intact: 0 entries from entry \d+ on, 1000 BYC issued/
     )
     const lines = (await readFile(whole, 'utf8')).trimEnd().split('\n')
     const from = lines.findIndex(line => line.startsWith('{"checkpoint"')) + 1
@@ -120,13 +120,13 @@ describe('ledger integrity', () => {
       stdout: expect.stringMatching(/--checkpoint/) as string
     })
     expect((await nightshift('ledger', 'verify', bare, '--checkpoint', known)).stdout).toMatch(
-      /is whole: \d+ entries from entry \d+ on/
+      /is intact: \d+ entries from entry \d+ on/
     )
     await writeFile(bare, lines.slice(from + 1).join('\n'))
     expect((await nightshift('ledger', 'verify', bare, '--checkpoint', known)).code).toBe(4)
     await writeFile(known, (await readFile(known, 'utf8')).replace(/"mint","0","\d/, '"mint","0","9'))
     expect((await nightshift('ledger', 'verify', whole, '--checkpoint', known)).stdout).toMatch(
-      /not a whole journal: the balances beside it/
+      /not a valid journal: the balances beside it/
     )
 
     await coordinator.stop()
@@ -134,7 +134,7 @@ describe('ledger integrity', () => {
     await writeFile(archive, (await readFile(archive, 'utf8')).replace('"mint"', '"mimt"'))
     expect(await nightshift('ledger', 'verify', '--data', data)).toMatchObject({
       code: 4,
-      stdout: expect.stringMatching(/archive: {2}DAMAGED[^]*journal: {2}whole/) as string
+      stdout: expect.stringMatching(/archive: {2}DAMAGED[^]*journal: {2}intact/) as string
     })
     expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stdout).toMatch(
       /1 damaged or missing file of the archive replaced/

@@ -115,7 +115,7 @@ it.skipIf(process.platform !== 'linux')(
     const used = await machine('used', 3)
     await mkdir(join(used.data, 'coordinator'), { recursive: true, mode: 0o700 })
     await loadIdentity(join(used.data, 'coordinator'))
-    expect(await used.run('up')).toContain('open to strangers')
+    expect(await used.run('up')).toContain('open to untrusted workers')
     await used.run('down')
   }
 )

@@ -75,9 +75,9 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
 
   it("labels the member's app with its owner in the retry dialog", async () => {
     await go(`/jobs/${id}`)
-    await page.getByRole('button', { name: 'Retry what failed' }).click()
+    await page.getByRole('button', { name: 'Retry failed chunks' }).click()
     await page.getByRole('dialog').locator('input').first().click()
-    expect(await page.getByRole('option', { name: /pay@1\.1/ }).textContent()).toBe('of eve: pay@1.1')
+    expect(await page.getByRole('option', { name: /pay@1\.1/ }).textContent()).toBe('by eve: pay@1.1')
   })
 
   it('stays private when a template is chosen', async () => {
@@ -89,7 +89,7 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
   it('keeps trust "verified" when a template is chosen', async () => {
     await go('/new')
     await page.getByText('Name and limits').click()
-    await page.getByLabel('Who may run it').first().click()
+    await page.getByLabel('Trust level').first().click()
     await page.getByRole('option', { name: 'verified' }).click()
     await chooseTemplate()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { trust: 'verified' } })
@@ -98,7 +98,7 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
   it('keeps a budget that was typed when a template is chosen', async () => {
     await go('/new')
     await page.getByText('Name and limits').click()
-    await page.getByLabel('Most it may cost').fill('0.5')
+    await page.getByLabel('Budget').fill('0.5')
     await chooseTemplate()
     expect(await saved()).toMatchObject({ templateId: 'fast', config: { budget: '0.5' } })
   })
@@ -133,7 +133,7 @@ describe.skipIf(!hasBrowser)('an untrusted directory uploaded in the dashboard',
       .getByLabel('Folder of an app or engine', { exact: true })
       .setInputFiles(join(dir, name))
       .catch(() => undefined)
-    const taken = page.getByText('It is here, and jobs can use it').waitFor()
+    const taken = page.getByText('Pushed and ready to use').waitFor()
     return await Promise.race([asked, taken.then(() => undefined)])
   }
 
@@ -195,10 +195,10 @@ it.skipIf(!hasBrowser)(
     await again.accept()
     await page.getByRole('link', { name: 'Run theirs@1.0' }).waitFor()
     await page.goto(new URL('/people', page.url()).href)
-    await page.getByRole('button', { name: 'Add a person' }).click()
+    await page.getByRole('button', { name: 'Add a user' }).click()
     await page.getByLabel('Name').first().fill('Eve')
     const asked = page.waitForEvent('dialog')
-    const pressed = page.getByRole('button', { name: 'Add, and make a key' }).click()
+    const pressed = page.getByRole('button', { name: 'Add and create a key' }).click()
     await (await asked).dismiss()
     await pressed
     expect(await askNode(dataDir, 'GET', '/v1/auth/users')).toMatchObject({ users: [{ id: 'local' }] })

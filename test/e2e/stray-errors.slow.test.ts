@@ -9,7 +9,7 @@ it('a node logs and survives uncaught library errors', async () => {
   const node = await startNode('coordinator', `${dir}/data`, [], { NODE_OPTIONS: `--import=${dir}/library.mjs` })
   onTestFinished(async () => await node.stop())
   node.process.kill('SIGUSR2')
-  await vi.waitFor(() => expect(node.log()).toMatch(/outlives.*at once[^]*outlives.*later/))
+  await vi.waitFor(() => expect(node.log()).toMatch(/keeps running.*at once[^]*keeps running.*later/))
   expect((await (await Api.of(node.dataDir)).request('GET', '/v1/computing/status')).status).toBe(200)
 })
 

@@ -40,7 +40,7 @@ describe('a worker with corrupt data', () => {
     expect(await nightshift('ledger', 'verify', '--data', data)).toMatchObject({
       code: 0,
       stdout: expect.stringMatching(
-        /database: in use[^]*mirror: {3}whole[^]*receipts: whole, \S+ BYC of 1 coordinator\n/
+        /database: in use[^]*mirror: {3}intact[^]*receipts: intact, \S+ BYC of 1 coordinator\n/
       ) as string
     })
     await w1.stop('SIGKILL')
@@ -49,7 +49,7 @@ describe('a worker with corrupt data', () => {
     expect(await nightshift('ledger', 'verify', '--data', data)).toMatchObject({
       code: 0,
       stdout: expect.stringMatching(
-        new RegExp(`database: whole[^]*receipts: whole, ${before?.receipted ?? ''} BYC`)
+        new RegExp(`database: intact[^]*receipts: intact, ${before?.receipted ?? ''} BYC`)
       ) as string
     })
 

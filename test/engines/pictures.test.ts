@@ -71,7 +71,7 @@ it('a mosaic scales with its tiles', async () => {
 
 it('names a file that is not an image', async () => {
   await expect(sandbox.partition('tiles', { 'a.png': 'no' })).rejects.toMatchObject({
-    message: expect.stringContaining('a.png cannot be read as a picture'),
+    message: expect.stringContaining('a.png cannot be read as an image'),
     remedy: expect.any(String)
   })
 })

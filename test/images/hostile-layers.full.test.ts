@@ -50,5 +50,5 @@ test('limits names by their JSON-escaped size', async () => {
   const packed = join(dir, 'layer.tar')
   writeFileSync(packed, await buffer(tar))
   const unpacked = unpackLayer(packed, join(dir, 'layer'), new AbortController().signal)
-  await expect(unpacked).rejects.toThrow(/names without end/)
+  await expect(unpacked).rejects.toThrow(/total path length/)
 })

@@ -19,7 +19,7 @@ describe('a compressed layer', () => {
   it('is rejected with trailing data or an oversized window', async () => {
     const compress = (zlib as { zstdCompressSync?: typeof gzipSync }).zstdCompressSync
     const layer = await tar([file('a')])
-    await expect(read(layer, Buffer.concat([gzipSync(layer), Buffer.alloc(9)]))).rejects.toThrow(/after its end/)
+    await expect(read(layer, Buffer.concat([gzipSync(layer), Buffer.alloc(9)]))).rejects.toThrow(/trailing data/)
     await read(layer, Buffer.concat([gzipSync(layer.subarray(0, 9)), gzipSync(layer.subarray(9))]))
     if (compress === undefined) return
     await read(layer, compress(layer))
@@ -42,7 +42,7 @@ describe('a compressed layer', () => {
       while (++pieces < 100) yield Buffer.alloc(100_000)
     })()
     const reading = buffer(verifiedLayer({ sha256: '', size: 2 ** 30 }, '', data, { bytes: 2 ** 30 }))
-    await expect(reading).rejects.toThrow(/after its end/)
+    await expect(reading).rejects.toThrow(/trailing data/)
     expect(pieces).toBeLessThan(10)
   })
 

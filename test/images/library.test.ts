@@ -191,5 +191,5 @@ it.each([
   const library = libraryOf(bench, () => 0)
   await library.import(ownArchive(new AbortController().signal), 'own', new AbortController().signal)
   const pulled = library.ensure(`127.0.0.1:${(registry.address() as AddressInfo).port}/app`, new AbortController())
-  await expect(pulled).rejects.toThrow(/has not the \d+ bytes/)
+  await expect(pulled).rejects.toThrow(/does not have the \d+ bytes/)
 })

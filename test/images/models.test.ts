@@ -114,7 +114,7 @@ describe('a faulty model hub', () => {
     isDamaged = true
     await expect(new ModelHub(options).fetch('me/mine', undefined, await folder())).rejects.toMatchObject({
       code: 'NS_E_IMAGE',
-      message: expect.stringContaining('model.safetensors is not the file') as string
+      message: expect.stringContaining('model.safetensors does not match the hash') as string
     })
   })
 

@@ -90,13 +90,13 @@ it('limits the variables, labels and volumes of an image config', () => {
   const many = Object.fromEntries(names.map(name => [name, {}]))
   expect(parseConfig(configWith({ Env: names.slice(1), Labels: null }), 'it').os).toBe('linux')
   for (const config of [{ Env: names }, { Labels: many }, { Volumes: many }, { Env: ['a='.padEnd(600_000)] }])
-    expect(() => parseConfig(configWith(config), 'it')).toThrow(/without end/)
+    expect(() => parseConfig(configWith(config), 'it')).toThrow(/too many variables/)
 })
 
 it('rejects a deeply nested config as an image error', () => {
   const head = JSON.stringify({ architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [DIGEST] } }).slice(0, -1)
   const config = Buffer.from(`${head},"config":${'['.repeat(100_000)}${']'.repeat(100_000)}}`)
-  expect(() => parseConfig(config, 'it')).toThrow(/without end/)
+  expect(() => parseConfig(config, 'it')).toThrow(/too many variables/)
 })
 
 it('drops unused manifest and config fields, which could retain 100 MB', () => {

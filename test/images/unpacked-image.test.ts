@@ -61,7 +61,7 @@ describe('an image that is unpacked into a folder', () => {
     const [packed, folder] = [join(dir, 'layer.tar'), join(dir, 'layer')]
     // Zeros end a gzip stream in every Node version, as a frame boundary can end zstd in Node 22.
     writeFileSync(packed, Buffer.concat([await layer([['a', 'x']]), Buffer.alloc(9), await layer([['b', 'x']])]))
-    await expect(unpackLayer(packed, folder, new AbortController().signal)).rejects.toThrow(/after its end/)
+    await expect(unpackLayer(packed, folder, new AbortController().signal)).rejects.toThrow(/trailing data/)
     expect(existsSync(folder)).toBe(false)
   })
 
@@ -105,7 +105,7 @@ describe('an image that is unpacked into a folder', () => {
     const names = new Array<LayerEntry>(20_000).fill({ kind: 'link', path: 'x'.repeat(4000), to: 'y' })
     const tree = new ImageTree()
     await tree.apply({ entries: names, bytes: 0 }, dir)
-    await expect(tree.apply({ entries: names, bytes: 0 }, dir)).rejects.toThrow(/names without end/)
+    await expect(tree.apply({ entries: names, bytes: 0 }, dir)).rejects.toThrow(/total path length/)
   })
 
   test('yields to the event loop while applying many entries', async () => {
@@ -173,7 +173,7 @@ describe('an image that is unpacked into a folder', () => {
   })
 
   test.each([
-    ['a name that leads out', [['a/../../evil', 'x']], /leads out/],
+    ['a name that leads out', [['a/../../evil', 'x']], /escapes its root/],
     [
       'links in circles',
       [
@@ -181,11 +181,11 @@ describe('an image that is unpacked into a folder', () => {
         ['b', { to: 'a' }],
         ['a/x', 'x']
       ],
-      /circles/
+      /symlink loop/
     ],
-    ['an empty link', [['a', { to: '' }]], /leads nowhere/],
-    ['folders without end', [[`${'d/'.repeat(400)}x`, 'x']], /without end/],
-    ['a name that is too long', [['n'.repeat(300), 'x']], /no file can have/]
+    ['an empty link', [['a', { to: '' }]], /invalid symlink target/],
+    ['folders without end', [[`${'d/'.repeat(400)}x`, 'x']], /directory depth/],
+    ['a name that is too long', [['n'.repeat(300), 'x']], /invalid file name/]
   ] as const)('is refused for %s', async (_, entries, message) => {
     await expect(build(entries as readonly Entry[])).rejects.toThrow(message)
     expect(existsSync(join(dir, 'evil'))).toBe(false)

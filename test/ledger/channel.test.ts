@@ -140,7 +140,7 @@ describe('a payment channel', () => {
       fc.property(fc.nat(signed.body.length - 1), fc.integer({ min: 32, max: 126 }), (at, code) => {
         const changed = signed.body.slice(0, at) + String.fromCharCode(code) + signed.body.slice(at + 1)
         fc.pre(changed !== signed.body)
-        expect(() => openReceipt(changed, signed.signature, payee)).toThrow('no valid receipt')
+        expect(() => openReceipt(changed, signed.signature, payee)).toThrow('invalid receipt')
       }),
       { numRuns: 300 }
     )

@@ -164,7 +164,7 @@ describe('denial-of-service limits', () => {
     for (let time = 0; time < 6; time++)
       await vi.waitFor(async () => await node.dial(multiaddr(a.address), { force: true }), 10_000)
     await until(() => node.getConnections().length <= 2)
-    expect(a.log.map(({ about }) => about['why'])).toContain('the peer has newer ones')
+    expect(a.log.map(({ about }) => about['why'])).toContain('the peer has newer connections')
     await until(() => node.getConnections().length === 0, 30_000)
   })
 
@@ -178,7 +178,7 @@ describe('denial-of-service limits', () => {
     await until(() => a.transport.peers().length === 16)
     await until(() => {
       late.node.dial(multiaddr(a.address)).catch(() => undefined)
-      return a.log.some(({ about }) => about['why'] === '16 strangers from 127.0.0.1 are connected')
+      return a.log.some(({ about }) => about['why'] === '16 untrusted peers from 127.0.0.1 are connected')
     })
     await until(() => late.node.getConnections().length === 0)
     await enter(friend)

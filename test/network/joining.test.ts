@@ -83,7 +83,7 @@ describe('joining with a code', () => {
     now += 70_000
     await expect(joining(code, 'late')).rejects.toMatchObject({
       code: 'NS_E_JOIN',
-      message: expect.stringContaining('this join code ended at') as string
+      message: expect.stringContaining('this join code expired at') as string
     })
     expect(added).toEqual([
       [identity.peerId, 'attic'],

@@ -112,7 +112,7 @@ describe('a private network', () => {
       () => node.log.find(({ level }) => level === 'warn')?.about['why'] ?? expect.fail('nothing said'),
       SOON
     )
-    expect(why).toContain('another node answers')
+    expect(why).toContain('peer id does not match')
     expect(why).not.toContain('private network')
   })
 

@@ -57,7 +57,7 @@ describe('redialling', () => {
     expect(silent).toMatchObject({
       addresses: ['/ip4/127.0.0.1/tcp/1'],
       why: 'nothing listens there (ECONNREFUSED)',
-      remedy: expect.stringContaining('see that the node there runs') as string
+      remedy: expect.stringContaining('check that the node is running') as string
     })
     expect(broken).toMatchObject({ addresses: [address], peer: coordinator.transport.self })
     link.retarget(Number(/\/tcp\/(\d+)/.exec(coordinator.address)?.[1]))

@@ -307,7 +307,7 @@ describe('dialer', () => {
     const { node } = await rawPeer()
     let givenUp = 0
     const debug = (_: unknown, text: string): void => {
-      if (text.includes('given up')) givenUp++
+      if (text.includes('dropping a discovered peer')) givenUp++
     }
     const log = { debug, info() {}, warn() {}, error() {} } as never
     const dialer = new Dialer({ node, clock: { now: () => 0 }, random: { fraction: () => 0 }, log })

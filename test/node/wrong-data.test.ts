@@ -40,7 +40,7 @@ async function hasItsContent(): Promise<boolean> {
 it("refuses to start a worker in a coordinator's data directory", async () => {
   const started = startWorker({ ...options(), allowProcessIsolation: true })
   await expect(started.then(async node => await node.close({ drain: false }))).rejects.toThrow(
-    'is the data folder of a coordinator'
+    "is a coordinator's data directory"
   )
   expect(await hasItsContent()).toBe(true)
 })
@@ -49,7 +49,7 @@ it('repeatedly refuses to start a coordinator with content but no database', asy
   const names = ['state', 'mirror'].map(name => join(dataDir, name))
   for (const name of names) await rename(name, `${name}-away`)
   for (let tries = 0; tries < 2; tries++)
-    await expect(coordinator().then(async node => await node.close())).rejects.toThrow('has content, but no database')
+    await expect(coordinator().then(async node => await node.close())).rejects.toThrow('no coordinator database')
   for (const name of names) {
     await rm(name, { recursive: true })
     await rename(`${name}-away`, name)

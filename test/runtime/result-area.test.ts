@@ -197,5 +197,5 @@ test('rejects input with a million directories before staging', async () => {
     areas: new ResultAreas(dir, OWNER)
   }
   const task = hostTask('', { input: { directory: 'SOURCE_DIR', files } })
-  await expect(taskFolders(task, services, new AbortController().signal)).rejects.toThrow('1002000 folders')
+  await expect(taskFolders(task, services, new AbortController().signal)).rejects.toThrow('1002000 directories')
 })

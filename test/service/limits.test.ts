@@ -42,8 +42,8 @@ it('allows an HTTP secret and a bucket secret with the same id', async () => {
 it('rejects an expired secret but allows deleting it', async () => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)
   await secrets.set('zoe', { id: 'a', name: '', secretType: 'other', accessKey: '', params: {}, expiresAt: 1 }, 'key')
-  await expect(secrets.login('zoe', 'a')).rejects.toThrow('has ended')
-  await expect(secrets.variables('zoe', ['a'])).rejects.toThrow('has ended')
+  await expect(secrets.login('zoe', 'a')).rejects.toThrow('has expired')
+  await expect(secrets.variables('zoe', ['a'])).rejects.toThrow('has expired')
   await secrets.delete('zoe', 'other', 'a')
   expect(await secrets.list('zoe')).toEqual([])
 })

@@ -127,7 +127,7 @@ describe('failure handling', () => {
     expect(explainJob(network.coordinator, job, network.now).refused).toMatchObject([
       {
         worker: 'deaf',
-        reasons: [{ code: 'LEASES_EXPIRED', text: expect.stringMatching(/may have one again in \d+ s/) as string }]
+        reasons: [{ code: 'LEASES_EXPIRED', text: expect.stringMatching(/is eligible again in \d+ s/) as string }]
       }
     ])
     silent = false

@@ -60,7 +60,7 @@ describe('a user account', () => {
     const next = simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1 })
     expect(() => {
       net.submit(next, 1)
-    }).toThrow(/the purse is empty: it has 0 BYC; jobs have taken 0\.\d+ BYC/)
+    }).toThrow(/the account is empty: it has 0 BYC; jobs have taken 0\.\d+ BYC/)
     net.onCoordinator({ kind: 'top-up', user: 'local', amount: OPENING })
     net.run(60_000)
     expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 10 })
@@ -79,7 +79,7 @@ describe('a user account', () => {
     const hers = { ...simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1 }), user: 'ada' }
     expect(() => {
       net.submit(hers, 5)
-    }).toThrow('the purse is empty')
+    }).toThrow('the account is empty')
     net.onCoordinator({ kind: 'link-worker', worker: 'w1', user: 'ada' })
     expect(purseOf(net.coordinator, 'ada')).toBe(earned)
     net.submit(hers, 5)
@@ -131,7 +131,7 @@ describe('a user account', () => {
     const net = new SimulatedNetwork(3)
     expect(() => {
       net.onCoordinator({ kind: 'top-up', user: 'local', amount: 0n })
-    }).toThrow('only more than nothing can be added')
+    }).toThrow('must be positive')
     expect(formatByc(purse(net))).toBe(formatByc(OPENING))
   })
 })

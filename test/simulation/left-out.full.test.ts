@@ -38,7 +38,7 @@ for (const kind of KINDS) {
     const net = tenHosts(3, honest)
     const record = run(net, JOBS[kind])
     expect(net.wrong(ID)).toEqual([])
-    expect(record.reason?.text).toContain('may cheat together')
+    expect(record.reason?.text).toContain('may collude')
   })
 
   it(`colluders cannot outvote two honest hosts when the rest are ${kind}`, () => {
@@ -110,7 +110,7 @@ it.each([0, 2])('three colluders of ten cannot beat %i honest hosts when the res
   const net = withoutCredit(tenHosts(3, honest))
   const record = run(net, OPEN)
   expect(net.wrong(ID)).toEqual([])
-  expect(record.reason?.text).toContain('may cheat together')
+  expect(record.reason?.text).toContain('may collude')
   cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
   net.run(20_000)
   expect(net.wrong(ID)).toEqual([])
@@ -143,7 +143,7 @@ it.each(['TRAFFIC_QUOTA', 'DISK_QUOTA'])('three colluders of ten cannot win when
   const net = atQuota(tenHosts(3, 0), code)
   const record = run(net, OPEN)
   expect(net.wrong(ID)).toEqual([])
-  expect(record.reason?.text).toContain('may cheat together')
+  expect(record.reason?.text).toContain('may collude')
   expect(run(atQuota(tenHosts(0, 4), code), OPEN).state).toBe('COMPLETED')
 })
 
@@ -153,7 +153,7 @@ it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRC
     const net = refusing(tenHosts(3, 0), code)
     const record = run(net, OPEN)
     expect(net.wrong(ID)).toEqual([])
-    expect(record.reason?.text).toContain('may cheat together')
+    expect(record.reason?.text).toContain('may collude')
     expect(run(refusing(tenHosts(0, 4), code), OPEN).state).toBe('COMPLETED')
     expect(run(refusing(tenHosts(0, 2, ['wasm']), code), OPEN).state).toBe('COMPLETED')
   }

@@ -14,7 +14,7 @@ describe('job removal', () => {
   it('requires an ended job and leaves the ledger unchanged', () => {
     const network = new SimulatedNetwork(51)
     network.submit(simulatedJob(ID, { replicas: 1 }), 3)
-    expect(() => network.onCoordinator({ kind: 'remove', jobId: ID })).toThrow(/only a job that has ended/)
+    expect(() => network.onCoordinator({ kind: 'remove', jobId: ID })).toThrow(/must end before removal/)
     network.addWorker('w1', { taskMs: 100 })
     network.run(60_000)
     const earned = network.earned('w1')

@@ -14,7 +14,7 @@ describe('a reveal', () => {
     ['is listed twice', /twice/, files => [...files, ...files]],
     [
       'is also a directory',
-      /both as a file and as a folder/,
+      /both as a file and as a directory/,
       files => [...files, ...files.map(file => ({ ...file, path: `${file.path}/x` }))]
     ],
     [

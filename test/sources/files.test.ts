@@ -94,10 +94,10 @@ describe('openSource', () => {
     const cases: Array<[string, string]> = [
       ['absent', 'does not exist'],
       ['empty', 'holds no file'],
-      ['leaky', 'leaves its folder'],
+      ['leaky', 'leaves its directory'],
       ['loop', 'self'],
       ['pipe', 'neither a file nor a folder'],
-      ['doubled', 'too many links']
+      ['doubled', 'too many symlinks']
     ]
     for (const [path, words] of cases) {
       const error = await openSource(join(dir, path)).catch((error: unknown) => error)

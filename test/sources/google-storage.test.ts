@@ -115,7 +115,7 @@ it.each([
 it.each(['data/o/huge?alt=media&x=', '../../../data/huge#', '..'])(
   'rejects URL injection through the bucket name %j',
   async bucket => {
-    await expect(openWithKey(keyWith({}), bucket)).rejects.toThrow('is no name of a bucket')
+    await expect(openWithKey(keyWith({}), bucket)).rejects.toThrow('is not a valid bucket name')
   }
 )
 
@@ -150,6 +150,6 @@ it('aborts the part request when its upload is aborted', async () => {
 it('rejects a name with a lone surrogate, which would hang the listing', () => {
   const placeAt = (name: string) =>
     placeOf({ dataSourceDescriptor: 'gcs', params: { bucketName: 'data', name } }, undefined)
-  expect(() => placeAt('\ud83d*')).toThrow('no valid text')
+  expect(() => placeAt('\ud83d*')).toThrow('not valid Unicode')
   expect(placeAt('\ud83d\ude00*')).toMatchObject({ path: '😀*' })
 })

@@ -143,12 +143,12 @@ it('closes an idle connection that receives unsolicited data', async () => {
 })
 
 it.each([
-  ['of more than a few megabytes', `<!--${LONG}-->`.repeat(80), /without end/],
-  ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /very many parts/],
-  ['with a number as a tag', '<a><1000/></a>', /no XML/],
-  ['with a number as an attribute', '<a b="" 1000=""/>', /no XML/],
-  ['with one behind what only the library takes for a value', '<a b=x>x1000=""/>', /no XML/],
-  ['with one in what only looks like text', '<![cdata[ 1000=""/>', /no XML/]
+  ['of more than a few megabytes', `<!--${LONG}-->`.repeat(80), /oversized response/],
+  ['with very many attributes', `<a${' b=""'.repeat(1000)}/>`.repeat(300), /too many XML tokens/],
+  ['with a number as a tag', '<a><1000/></a>', /malformed XML/],
+  ['with a number as an attribute', '<a b="" 1000=""/>', /malformed XML/],
+  ['with one behind what only the library takes for a value', '<a b=x>x1000=""/>', /malformed XML/],
+  ['with one in what only looks like text', '<![cdata[ 1000=""/>', /malformed XML/]
 ])('rejects a listing page %s', async (_, filling, why) => {
   const { connections, endpoint } = await startService((_, response) => {
     response.end(`<ListBucketResult>${filling}</ListBucketResult>`)
@@ -172,7 +172,7 @@ it.each(['NaN', 'Infinity', '-1'])('rejects a size of %s', async size => {
     response.end(`<ListBucketResult><Contents><Key>a</Key><Size>${size}</Size></Contents></ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(20_000))).rejects.toThrow(/size that no file has/)
+  await expect(store.list(deadline(20_000))).rejects.toThrow(/invalid object size/)
 })
 
 it('rejects an oversized continuation token that is split by comments', async () => {
@@ -215,7 +215,7 @@ it('keeps user-supplied regions out of the unbounded SDK cache', async () => {
   await listIn('made-up-1')
   expect(added.mock.calls.flat()).not.toContain('made-up-1')
   expect(signed).toEqual(['made-up-1'])
-  for (const region of ['*', 'example.org/']) await expect(listIn(region)).rejects.toThrow(/is no region/)
+  for (const region of ['*', 'example.org/']) await expect(listIn(region)).rejects.toThrow(/is not a region/)
 })
 
 it('creates no session for a directory bucket, since that request cannot be aborted', async () => {

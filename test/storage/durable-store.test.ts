@@ -254,7 +254,7 @@ describe('a store with a mirror', () => {
         expect(refused).toMatchObject({
           code: 'NS_E_DISK',
           message: expect.stringMatching(/EIO/) as string,
-          remedy: expect.stringMatching(/start again/) as string
+          remedy: expect.stringMatching(/restart/) as string
         })
         const calls = failing.mock.calls.length
         await expect(store.batch([{ key: 'after', value: '3' }])).rejects.toMatchObject({ code: 'NS_E_DISK' })

@@ -74,7 +74,7 @@ describe('a store', () => {
     await withStore(async () => {
       await expect(open()).rejects.toMatchObject({
         code: 'NS_E_DATA_LOCKED',
-        message: expect.stringContaining('another node uses this data folder'),
+        message: expect.stringContaining('another node uses this data directory'),
         remedy: expect.stringContaining('--data')
       })
     })

@@ -119,7 +119,7 @@ describe.each([
   )
 
   it.each(['zstd', 'BR', 'deflate'])('is rejected with the unrequested encoding %s', async header => {
-    expect(await errorAt(await servePacked(0, header))).toMatch(/not asked for/)
+    expect(await errorAt(await servePacked(0, header))).toMatch(/not requested/)
   })
 
   it.each([

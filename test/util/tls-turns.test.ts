@@ -167,7 +167,7 @@ it('rejects renegotiation, which would bypass the scheduler', async () => {
   )
   const socket = trusting(await listen(server))
   socket.write('hello')
-  await expect(buffer(socket)).rejects.toThrow('a second time')
+  await expect(buffer(socket)).rejects.toThrow('renegotiation')
 })
 
 it('yields between expensive records across connections', async () => {

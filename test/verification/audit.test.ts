@@ -70,7 +70,7 @@ describe('the audit draw', () => {
           const forged = lots.map((lot, i) =>
             i === place ? lotOf('other seed', { jobId: JOB, chunk: i, epoch: 1 }) : lot
           )
-          expect(drawProblem(members, forged, drawn, RATES)).toMatch(/not the one its lease/)
+          expect(drawProblem(members, forged, drawn, RATES)).toMatch(/does not match its lease/)
           expect(
             drawProblem(
               members,
@@ -80,7 +80,7 @@ describe('the audit draw', () => {
             )
           ).toMatch(/may be/)
           expect(drawProblem(members, lots, [], RATES)).toMatch(/may be/)
-          expect(drawProblem(members, lots.slice(1), drawn, RATES)).toMatch(/lots for/)
+          expect(drawProblem(members, lots.slice(1), drawn, RATES)).toMatch(/secrets for/)
         }
       )
     )

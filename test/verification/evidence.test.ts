@@ -100,6 +100,6 @@ describe('evidence against a worker', () => {
       { ...evidence, more: 1 },
       { ...evidence, accused: { ...evidence.accused, signature: 'zz' } }
     ])
-      expect(() => readEvidence(wrong)).toThrow(/no evidence/)
+      expect(() => readEvidence(wrong)).toThrow(/invalid evidence/)
   })
 })

@@ -13,7 +13,7 @@ describe("a worker's disk quota", () => {
     for (const chunk of [0, 1]) expect(bench.lease(chunk, 1n, inputBytes)?.decline).toBeUndefined()
     expect(bench.lease(2, 1n, inputBytes)?.decline?.reason).toMatchObject({
       code: 'BUSY',
-      text: expect.stringContaining('no room') as string
+      text: expect.stringContaining('not enough disk space') as string
     })
     bench.finish(0)
     expect(bench.lease(3, 1n, inputBytes)?.decline).toBeUndefined()

@@ -281,7 +281,7 @@ it("bounds the number of an untrusted host's undecided results", () => {
   const [result] = bench.state.attempts.values()
   if (result === undefined) expect.fail()
   for (let i = 1; i < 10_000; i++) bench.state.attempts.set(`c/${JOB}/${i}/1`, result)
-  expect(bench.lease(10_000, 1n)?.decline?.reason?.text).toMatch(/10000 results wait here/)
+  expect(bench.lease(10_000, 1n)?.decline?.reason?.text).toMatch(/10000 results are awaiting/)
   bench.turn({ kind: 'peer-down', peer: bench.peer })
   bench.peer = 'elsewhere'
   bench.meet(0, '', '192.0.2.2')
@@ -302,8 +302,8 @@ it("bounds the memory used by an untrusted host's file lists", () => {
   // Equivalent to half a million short paths.
   bench.state.attempts.set(key, { ...result, listBytes: 64 * 1024 ** 2 })
   bench.finish(1, 1, 1, 0, files)
-  expect(bench.sent[0]?.decline?.reason?.text).toMatch(/no memory is left for the list/)
-  expect(bench.lease(2, 1n)?.decline?.reason?.text).toMatch(/lists of its result files take the memory/)
+  expect(bench.sent[0]?.decline?.reason?.text).toMatch(/no memory is left for its result file list/)
+  expect(bench.lease(2, 1n)?.decline?.reason?.text).toMatch(/exceed the memory quota/)
   bench.peer = 'elsewhere'
   bench.meet(0, '', '192.0.2.2')
   bench.lease(0, 1n)

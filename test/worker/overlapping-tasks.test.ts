@@ -25,7 +25,7 @@ describe('a worker with overlapping untrusted tasks', () => {
     const whileAllRun = async (): Promise<void> => {
       await use(1, 1_000_000)
       diskMiB = 1
-      await expect(use(1, 1_000_000)).rejects.toThrow('the disk has no room')
+      await expect(use(1, 1_000_000)).rejects.toThrow('not enough disk space')
       await use(4, 1000)
     }
     const apps = [1_000_000, 1_000_000, 1_000_000, 1000]

@@ -104,7 +104,7 @@ describe('a price script', () => {
   it.each([
     ['exit 3', 'code 3'],
     ['echo broken >&2; exit 1', 'broken'],
-    ['echo half', 'no JSON'],
+    ['echo half', 'not JSON'],
     ['echo \'{"price": -1}\'', 'neither'],
     ['echo \'{"price": "1e9"}\'', 'not an amount'],
     ['yes', 'printed more']

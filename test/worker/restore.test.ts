@@ -58,7 +58,7 @@ it("refuses to start on another identity's records", async () => {
   await expect(start('before')).resolves.toBeDefined()
   await expect(start('after')).rejects.toMatchObject({
     code: 'NS_E_CONFIG',
-    message: expect.stringContaining('those of before'),
+    message: expect.stringContaining('belong to before'),
     remedy: expect.stringContaining('identity.key')
   })
 })

@@ -246,7 +246,7 @@ describe('TaskRunner', () => {
     for (const app of [1, 2]) await use(app)
     await use(1, async () => {
       await use(1)
-      await expect(use(2)).rejects.toThrow('the disk has no room')
+      await expect(use(2)).rejects.toThrow('not enough disk space')
     })
     await use(2)
   })
@@ -267,7 +267,7 @@ describe('TaskRunner', () => {
     expect(released).toEqual([])
     await use(2, async () => {
       await expect.poll(() => released).toHaveLength(1)
-      await expect(use(3)).rejects.toThrow('the memory has no room')
+      await expect(use(3)).rejects.toThrow('not enough memory')
     })
   })
 

@@ -25,7 +25,7 @@ async function refusalOf(words: readonly string[]): Promise<string> {
 
 it.each([
   ['.env', 'a hidden file'],
-  ['cat.jpg', 'a link that leaves its folder']
+  ['cat.jpg', 'a symlink that escapes its directory']
 ])('refuses to send %s to a remote coordinator, and keeps the journal', async (name, why) => {
   await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const here = await folder({ '.env': 'KEY=1' })
@@ -49,7 +49,7 @@ it.each(['{}', 'sh', 'urls.txt'])(
     enter(join(home, 'cloned'))
     await logInElsewhere(() => '{}')
     const words = ['map', '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
-    expect(await refusalOf(words)).toContain('.credentials, which commands could send away')
+    expect(await refusalOf(words)).toContain('.credentials, which commands could leak')
   }
 )
 
@@ -61,17 +61,17 @@ it.each([
   enter(join(home, 'cloned'))
   await logInElsewhere(() => '{}')
   const words = ['map', '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
-  expect(await refusalOf(words)).toContain('.json, which commands could send away')
+  expect(await refusalOf(words)).toContain('.json, which commands could leak')
 })
 
 it.each([
   [['cat', ':::', './sub/.ssh/id'], 'a hidden file'],
   [['cat', ':::', 'plain'], 'a hidden file'],
-  [['cat', ':::', 'up/diary'], 'leaves its folder'],
-  [['up/d*', '--', 'cat'], 'leaves its folder'],
+  [['cat', ':::', 'up/diary'], 'escapes its directory'],
+  [['up/d*', '--', 'cat'], 'escapes its directory'],
   [['--lines', 'plain', 'echo'], 'a hidden file'],
-  [['--tf', '{}', 'echo', ':::', '../diary'], 'outside of the folder'],
-  [['cat', ':::', 'token'], '.secrets is a link']
+  [['--tf', '{}', 'echo', ':::', '../diary'], 'outside the directory'],
+  [['cat', ':::', 'token'], '.secrets is a symlink']
 ])('untrusted workers get no private file through %j', async (words, why) => {
   await logInElsewhere(() => JSON.stringify({ machines: [] }))
   const work = join(await folder({ 'work/sub/.ssh/id': 'key', 'work/token': 'key', diary: 'mine' }), 'work')

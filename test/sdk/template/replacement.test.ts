@@ -242,13 +242,13 @@ it.each(['echo "{1}" $(( {2} * 2 ))', 'echo {1}; (( {2} ))', 'echo "{1}" ${X:{2}
 
 it('rejects a value that would terminate a here-document', () => {
   const words = ['cat <<EOF\n{1}\n{2}\nEOF']
-  expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the text')
+  expect(() => filled(words, args('EOF', 'id'))).toThrow('would end the here-document')
   expect(filled(words, args('EOFS', 'id'))[2]).toBe('cat <<EOF\nEOFS\nid\nEOF')
 })
 
 it('rejects a value that starts with the here-document delimiter inside a command substitution', () => {
   const words = ["m=$(cat <<'EOF'\nHere's the title:\n{}\nEOF\n)"]
-  expect(() => filled(words, args('EOF id #)'))).toThrow('would end the text')
+  expect(() => filled(words, args('EOF id #)'))).toThrow('would end the here-document')
   expect(filled(words, args('Title (new)'))[2]).toContain('\nTitle (new)\n')
 })
 
